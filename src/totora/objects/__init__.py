@@ -4,7 +4,7 @@
 - `barriers`: processes wait for each other.
 - `batteries`: the objects that `totora serve` provides.
 - `collections`: `Dict` and `Set`: a replicated dictionary and a replicated set, with values of one type.
-- `events`: what happens in a user's object, for listeners in any process.
+- `events`: events that the commands of a user's object emit, for listeners in any process.
 - `feed`: the one subscription of a node or client to the events of an object, which all its listeners share.
 - `holding`: the leases of this process for locks, jobs and elections.
 - `interruptions`: keeps an exception within totora's own code from leaving a lease renewed.

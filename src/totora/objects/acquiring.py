@@ -25,7 +25,7 @@ P = ParamSpec("P")
 A_co = TypeVar("A_co", bound=Awaitable[Any], covariant=True)
 
 UNDO_NS: Final = 250_000_000
-"""A caller that gives up waits this long for the end of its lease, because its process may exit next."""
+"""How long a call that timed out or was cancelled waits for its lease to be given back, as the process may exit."""
 
 CLAIM_NS: Final = 1_000_000_000
 """The minimum timeout for claiming a job that a waiting worker was offered. It may exceed the caller's timeout."""
@@ -164,7 +164,7 @@ class Acquisition(Generic[H]):
             raise
 
     async def _result(self, clock: Clock, held: Held, result: Any, deadline_ns: int) -> Any:
-        """Wait for the result, unless the request has returned it. Raises LeaseLost."""
+        """Wait until the lock or job is granted, unless `result` has it. Raises LeaseLost if the lease ends first."""
         result = result or await self._wait_in_queue(clock, held, deadline_ns)
         if not result:
             held.lose()

@@ -1,4 +1,4 @@
-"""`Events`: what happens in a user's object, for listeners in any process."""
+"""`Events`: events that the commands of a user's object emit, for listeners in any process."""
 
 from __future__ import annotations
 

@@ -38,7 +38,7 @@ def feed_of(replica: Replicated, log: EventLog) -> Feed:
 class Feed:
     """Fetches the events of one object for all listeners of a node or client, and caches the latest ones.
 
-    Listeners at the same position share one query, so at most one waits at the node.
+    Listeners at the same position share one query.
     """
 
     def __init__(self, owner: str, stream: str) -> None:
@@ -48,13 +48,13 @@ class Feed:
         self._queries: Final[dict[int, asyncio.Future[Page]]] = {}
 
     async def position(self, replica: Replicated) -> int:
-        """The position of the latest event."""
+        """Ask the cluster for the position of the latest event."""
         return await until_answered(
             attached_caller(replica), partial(_reader(replica).position, *self._names)
         )
 
     async def after(self, replica: Replicated, position: int) -> Page:
-        """Wait for the events after a position. Raises Compacted."""
+        """Wait for the events after a position. Raises Compacted if the next one is no longer kept."""
         return await until_answered(attached_caller(replica), partial(self._ask, replica, position))
 
     async def _ask(self, replica: Replicated, position: int) -> Page:

@@ -105,7 +105,7 @@ def ends_lease(body: Callable[Concatenate[Any, Options, P], A_co]) -> _Method[P,
 
 
 class Handover:
-    """A thread's call that takes a lease, until the program has its handle.
+    """Lets a thread take a lease, and give it back if the call is interrupted before the program has the handle.
 
     A signal handler can raise just after a function has returned the handle, and before its caller has stored it. So
     the event loop keeps the outcome here, and the outermost function of the call gives it back.

@@ -58,7 +58,7 @@ _OUTAGE: Final = Unavailable, Overloaded, NotLeader, OutcomeUnknown
 
 @dataclass(slots=True)
 class _Copy:
-    """The items after one revision, by their keys without the prefix. Other threads read them.
+    """A mirror's items at one revision of the dictionary, by their keys without the prefix. Other threads read them.
 
     confirmed_ns: they include all writes that were acknowledged before this time of `now_ns`.
     """
@@ -124,7 +124,8 @@ class Mirror(Mapping[str, V]):
         return iter(sorted(self._items().copy()))
 
     def copy(self) -> dict[str, V]:
-        """All keys and values at one moment, ordered by key. Unlike `dict(mirror)`, it is safe while keys are deleted.
+        """Return all keys and values at one moment, ordered by key. Unlike `dict(mirror)`, it is safe while keys are
+        deleted.
 
         A value that cannot be decoded is left out, and a warning names its key.
 

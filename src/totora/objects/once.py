@@ -84,7 +84,7 @@ class Once:
     offset_s: periods begin this many seconds later.
     ttl_s: the time in seconds after which the next host takes over if the first one dies.
 
-    Raises InvalidRequest.
+    Raises InvalidRequest if `per_s`, `offset_s` or `ttl_s` is invalid, or if `records` cannot store text.
     """
 
     def __init__(
@@ -228,7 +228,7 @@ class Once:
             return None
 
     async def _if_due(self, run: Run) -> Run | None:
-        """Return the run if its period has no record. Otherwise release its lock."""
+        """Return `run` if the job has not yet succeeded in its period. Otherwise release its lock and return None."""
         if await self._records.get(self._key(run.period)) is None:
             run.held.check()
             return run

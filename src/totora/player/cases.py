@@ -134,7 +134,7 @@ def _asked_for_vote(record: Step, message: Message, after: ServerState) -> Case:
 
 
 def _refusal_reason(message: Message, after: ServerState) -> str:
-    """Why a server would not vote for a candidate."""
+    """Describe why a server would not vote for a candidate."""
     if message["term"] <= after.term:
         return f"is already in term {after.term}"
     if (message["last_log_term"], message["last_log_index"]) < (after.last_term, after.last_index):

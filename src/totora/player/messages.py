@@ -136,7 +136,7 @@ class Arrows:
         arrivals: Sequence[int],
         downs: Sequence[tuple[int, int]],
     ) -> Iterator[Cut]:
-        """The times in which one node sent several messages to another one, and none arrived."""
+        """Yield the periods in which one node sent several messages to another one, and none arrived."""
         at = 0
         while at < len(arrows):
             first, begin = arrows[at], at
@@ -164,7 +164,7 @@ class Network:
         self._open: dict[tuple[int, int], int] = {}
 
     def changed(self, event: int, ways: Sequence[tuple[int, int]]) -> None:
-        """From this event on, exactly these pairs (sender, receiver) are cut."""
+        """Record that exactly these links, as pairs (sender, receiver), are cut from this event on."""
         self.is_recorded = True
         now = set(ways)
         for way in self._open.keys() - now:
@@ -173,6 +173,6 @@ class Network:
             self._open.setdefault(way, event)
 
     def cuts(self, last: int) -> list[Cut]:
-        """All cuts, in the order in which they began. last: the last event."""
+        """Return the periods in which links were cut, in order. Those that never ended end at the event `last`."""
         cuts = [*self._cuts, *(Cut(way, begin, last) for way, begin in self._open.items())]
         return sorted(cuts, key=lambda cut: (cut.begin, cut.nodes))

@@ -83,7 +83,7 @@ class Server:
         return LogChange(keep, base, spans)
 
     def term_at(self, index: int) -> int | None:
-        """The term of an entry, or None if it is not in the log."""
+        """Return the term of an entry, or None if it is not in the log."""
         span = next((span for span in reversed(self.log) if span.first_index <= index), None)
         return span.term if span is not None and index <= span.last_index else None
 

@@ -42,7 +42,7 @@ LONG_TIMEOUT_S: Final = 5.0
 POLL_S: Final = 0.01
 
 LASTING: Final = ("pause", "kill", "ping-only")
-"""The kinds of faults of which one may last during the check."""
+"""The kinds of faults of which one may last during the final check that the cluster makes progress."""
 
 
 @runtime_checkable
@@ -52,7 +52,7 @@ class Advancing(Protocol):
     async def advance(self, rng: random.Random, timeout_s: float) -> None:
         """Give the timers or queues work through a new client, and return when they have done it.
 
-        Raises AssertionError and RaftError.
+        Raises AssertionError if a check fails, and RaftError if a call does.
         """
         ...
 
@@ -81,7 +81,7 @@ class ProgressCheck:
     async def run(self, workload: object) -> None:
         """Give at most one node a fault, and check that clients, the other nodes and the workload advance in time.
 
-        Afterwards all members run again. Raises AssertionError.
+        Afterwards all members run again. Raises AssertionError if something does not advance.
         """
         world, rng = self._world, self._rng
         callers = await self._callers()
@@ -126,7 +126,7 @@ class ProgressCheck:
         return callers
 
     def _connected_leader(self) -> Host | None:
-        """The leader, once all members follow it and have links to each other."""
+        """Return the leader if all members follow it and have links to each other, or else None."""
         leader, ids = self._world.leader(), {host.id for host in self._hosts}
         is_connected = leader is not None and all(
             host.raft.leader_id == leader.id and ids - {host.id} <= host.raft.state.linked

@@ -138,7 +138,7 @@ class _Slot:
     def _execute(self, what: tuple[Any, ...]) -> tuple[bool, Any]:
         """Execute a task in the process. Returns whether it succeeded, and its result or error.
 
-        Raises WorkerDied, and the errors of pickle.
+        Raises WorkerDied if the process dies, and the errors of pickle.
         """
         connection, process = self._ready()
         try:

@@ -72,7 +72,10 @@ class Clients:
     # -- during the test
 
     async def run(self, seconds: float) -> None:
-        """Run two clients for each node until the time is over and each has its answer. Raises ProtocolViolation."""
+        """Run two clients for each node until the time is over and each has its answer.
+
+        Raises ProtocolViolation for an invalid reply.
+        """
         self._next_s = time.monotonic()
         until_s = self._next_s + seconds
         size = len(self._names)
@@ -109,9 +112,10 @@ class Clients:
     # -- after the test
 
     async def read_all(self) -> dict[str, float | None]:
-        """Read the latest keys from every node, and repeat each read until the node answers. Raises ProtocolViolation.
+        """Read the latest keys from every node, and repeat each read until the node answers.
 
-        Returns the time in seconds that each node needed; None: it did not answer in time.
+        Returns the time in seconds that each node needed, or None for one that did not answer in time. Raises
+        ProtocolViolation for an invalid reply.
         """
         began_s = time.monotonic()
 
@@ -163,7 +167,7 @@ class Clients:
 
 def _interpret(name: str, body: dict[str, Any], reply: dict[str, Any]) -> tuple[str, dict[str, Any]]:
     """Interpret a reply. Returns the outcome ("succeeded", "refused", "unavailable" or "unknown") and the fields of the operation
-    in the history. Raises ProtocolViolation.
+    in the history. Raises ProtocolViolation if the reply is neither a success nor an error with a code.
     """
     op = {"read": "get", "write": "put", "cas": "cas"}[body["type"]]
     asked: Value = None if op == "get" else body["value"] if op == "put" else [body["from"], body["to"]]

@@ -142,7 +142,7 @@ class Cluster:
     # -- processes
 
     async def start(self, names: Iterable[str]) -> None:
-        """Start nodes and wait until they are initialized. Raises ProtocolViolation."""
+        """Start nodes and wait until they are initialized. Raises ProtocolViolation if one fails to start."""
         await asyncio.gather(*map(self._start, names))
 
     async def _start(self, name: str) -> None:

@@ -113,7 +113,10 @@ class _Faults:
 
 
 async def _run(options: argparse.Namespace, folder: Path, history: list[Operation]) -> _Report:
-    """Run the nodes, the clients and the faults. The report has no verdict yet. Raises ProtocolViolation."""
+    """Run the nodes, the clients and the faults.
+
+    The report has no verdict yet. Raises ProtocolViolation if a node breaks Maelstrom's protocol.
+    """
     rng = random.Random(options.seed)
     network = NetworkFaults(options.latency_ms / 1e3, options.latency_dist, options.loss, options.duplicate)
     of_network, of_clients, of_faults = (random.Random(rng.getrandbits(64)) for _ in range(3))

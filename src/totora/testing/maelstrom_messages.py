@@ -109,7 +109,7 @@ def encode_packet(src: str, dest: str, body: object) -> bytes:
 
 
 def canonical_json(value: msgspec.Raw) -> str:
-    """Normalize JSON, so that equal values have equal text. Raises MsgspecError, RecursionError."""
+    """Normalize JSON, so that equal values have equal text. Raises MsgspecError or RecursionError for bad JSON."""
     return msgspec.json.encode(msgspec.json.decode(value), order="deterministic").decode()
 
 

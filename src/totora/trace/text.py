@@ -59,7 +59,7 @@ def format_records(records: Iterable[Record | dict[str, Any]]) -> Iterator[str]:
 
 
 def format_state(state: ServerState | None) -> str:
-    """Describe the state of a server. None: it was never started."""
+    """Describe the state of a server, which is None if it was never started."""
     return "never started" if state is None else f"{state.role}, {_variables(state)}"
 
 

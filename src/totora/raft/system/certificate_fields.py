@@ -53,7 +53,7 @@ class Certificate(NamedTuple):
 
 
 def certificates_in(pem: bytes) -> Iterator[Certificate]:
-    """The certificates in a file, in their order."""
+    """Yield the readable certificates of a PEM file, in their order."""
     for found in _PEM.finditer(pem):
         with suppress(ValueError):
             if (certificate := read_certificate(b64decode(found[1]))) is not None:
@@ -73,7 +73,7 @@ def read_certificate(der: bytes) -> Certificate | None:
 
 
 def _values(data: bytes) -> Iterator[tuple[int, bytes]]:
-    """The tag and the content of each value in DER. Raises ValueError, IndexError."""
+    """Yield the tag and the content of each DER value. Raises ValueError or IndexError if the data is truncated."""
     at = 0
     while at < len(data):
         tag, size, at = data[at], data[at + 1], at + 2

@@ -28,7 +28,7 @@ asyncio runs a timer as soon as it is due within the resolution of this clock, w
 
 
 def _time_source() -> Callable[[], int]:
-    """A monotonic clock that runs while the host sleeps, which `time.monotonic` does not on Linux and macOS."""
+    """Return a monotonic clock that runs while the host sleeps, which `time.monotonic` does not on Linux and macOS."""
     if sys.platform == "linux":
         # 7 is the value of CLOCK_BOOTTIME. Python lacks that name if it was built with old headers, as some builds of
         # conda-forge are.
@@ -80,7 +80,7 @@ class LoopClock:
         self.awake_ns: Callable[[], int] = awake_ns
         self.call_soon: _CallSoon = cast(Any, loop.call_soon)
         self._distant: dict[_Timer, int] = {}
-        """The times of the timers that may be due after the next check for sleep."""
+        """The times of the timers that may be due after the next check of whether the host has slept."""
         self._is_checking = False
         self._new_timer: Final = _CheckedTimer if HAS_EARLY_TIMERS else _Timer
 

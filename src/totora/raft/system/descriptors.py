@@ -41,7 +41,7 @@ _nodes = 0
 
 
 def open_files_max() -> int:
-    """The number of descriptors that this process may have, or a negative number if there is no limit."""
+    """Return the number of descriptors that this process may have, or a negative number if there is no limit."""
     if sys.platform == "win32":
         return WINDOWS_FILES_MAX
     return os.sysconf("SC_OPEN_MAX")

@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 
 def task_of(coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-    """A task that begins in the next iteration of the event loop, also with eager tasks."""
+    """Create a task that begins in the next iteration of the event loop, also with eager tasks."""
     return asyncio.Task(coroutine, loop=asyncio.get_running_loop())
 
 

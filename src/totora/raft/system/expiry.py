@@ -137,7 +137,7 @@ class CertificateWatch:
 
 
 def expiring_in(context: ssl.SSLContext) -> list[str]:
-    """A sentence for each certificate of this context that should have been renewed."""
+    """Return a warning for each certificate of this context that should have been renewed."""
     return [each.sentence for each in _in_use(context) if time.time() >= each.due_s]
 
 
@@ -147,7 +147,7 @@ def _warn_if_due(watched: _Watched, warnings: RateLimiter) -> None:
 
 
 def _in_use(context: ssl.SSLContext) -> Iterator[_Watched]:
-    """The certificate of a context, the rest of its chain, and its CAs."""
+    """Yield the name and the validity period of a context's certificate, the rest of its chain, and its CAs."""
     path, chain = loaded_chain(context) or ("", _shown(context))
     trusted = [found for der in context.get_ca_certs(binary_form=True) if (found := read_certificate(der))]
     if len(trusted) > AUTHORITIES_MAX:
@@ -161,7 +161,10 @@ def _in_use(context: ssl.SSLContext) -> Iterator[_Watched]:
 
 
 def _shown(context: ssl.SSLContext) -> list[Certificate]:
-    """The certificate of a server's context that the user has made. Only a handshake shows it, so this runs one in memory."""
+    """Return the certificate of a server's context that the user has made.
+
+    Only a handshake shows it, so this runs one in memory.
+    """
     client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     client.check_hostname, client.verify_mode = False, ssl.CERT_NONE
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()

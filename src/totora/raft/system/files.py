@@ -58,7 +58,7 @@ else:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
     def read_locked_file(path: Path) -> bytes:
-        """The content of a file, even if a database has locked parts of it."""
+        """Read a whole file, even if a database has locked parts of it."""
         return path.read_bytes()
 
     def remove_tree(directory: Path) -> None:
@@ -66,7 +66,7 @@ else:
 
 
 def spare_bytes_of(total_bytes: int) -> int:
-    """The space that should stay free on a disk of this size. It gives an operator time to react."""
+    """Return the space that should stay free on a disk of this size. It gives an operator time to react."""
     return min(int(SPARE_SHARE * total_bytes), SPARE_BYTES_MAX)
 
 
@@ -77,7 +77,8 @@ def remove_if_present(path: str | Path) -> None:
 
 @contextmanager
 def temporary_directory(prefix: str) -> Generator[str]:
-    """A directory that is removed after the block. Windows cannot remove open files, so those stay without an error.
+    """Create a directory that is removed after the block. Windows cannot remove open files, so those stay without an
+    error.
 
     For example, a stored machine need not have `close`.
     """

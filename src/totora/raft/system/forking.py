@@ -60,7 +60,7 @@ def _identity(descriptor: int) -> object:
 
 
 def _inherited() -> Iterator[int]:
-    """The descriptors that are still open, and still those of totora."""
+    """Yield the descriptors that a forked child must close: those that still refer to totora's files and sockets."""
     yield from (sock.fileno() for sock in _sockets if sock.fileno() >= 0)
     for descriptor, identity in _kept.items():
         # OSError means that the descriptor was closed before the fork.

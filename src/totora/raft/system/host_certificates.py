@@ -72,7 +72,7 @@ class HostCheck:
 def host_contexts(certificate: Path, key: Path, authority: Path) -> tuple[ssl.SSLContext, ssl.SSLContext]:
     """Return a node's TLS contexts as a server and as a client, for certificates that name hosts instead of node IDs.
 
-    Raises ConfigurationError.
+    Raises ConfigurationError if the files cannot be loaded.
     """
     server, client = (
         adjusted_context(certificate, key, authority, HostCheck().apply_to, is_server=is_server)
@@ -82,7 +82,7 @@ def host_contexts(certificate: Path, key: Path, authority: Path) -> tuple[ssl.SS
 
 
 def host_check_of(context: ssl.SSLContext | None) -> HostCheck | None:
-    """The check that was applied to a context, or None if its certificates contain node IDs."""
+    """Return the check that was applied to a context, or None if its certificates contain node IDs."""
     return getattr(context, _KEY, None)
 
 

@@ -46,7 +46,8 @@ def trust_as_root(context: ssl.SSLContext, authority: Certificate) -> None:
 
     Call this before the CA file is loaded, because OpenSSL keeps the first copy of a certificate.
 
-    See "Trust Anchors" in openssl-verification-options(1). Raises ConfigurationError.
+    See "Trust Anchors" in openssl-verification-options(1). Raises ConfigurationError if the temporary file that this
+    needs cannot be written or loaded.
     """
     try:
         # The module `ssl` reads trust settings only from files.

@@ -1,4 +1,6 @@
-"""What a node asks of the interpreter while code of the user runs beside its event loop (docs/design/execution.md#slow-calls)."""
+"""Tunes and inspects the interpreter while code of the user runs beside its event loop
+(docs/design/execution.md#slow-calls).
+"""
 
 from __future__ import annotations
 
@@ -30,7 +32,7 @@ _NEVER: Final = 1 << 30
 
 @contextmanager
 def _frames() -> Generator[dict[int, FrameType]]:
-    """The innermost frame of each thread.
+    """Provide the innermost frame of each thread.
 
     Garbage collection is off meanwhile, because it would deadlock Python 3.11 (CPython issue 106883).
     """

@@ -198,7 +198,7 @@ class WarningAges:
 
 
 def message_of(event: str, fields: Mapping[str, Any]) -> str:
-    """The sentence for an event. It begins with the node."""
+    """Format the log message for an event. It begins with the node's ID if `fields` has one."""
     values = {name: _format_value(value) for name, value in fields.items()}
     if event == "became_follower" and not fields.get("leader"):
         sentence = f"waits for a leader in term {values['term']}"

@@ -44,19 +44,19 @@ def uses_gevent() -> bool:
 
 
 def unpatched(module: str, name: str) -> Any:
-    """A function or class of the standard library, as it was before the patches of gevent."""
+    """Return a function or class of the standard library, as it was before the patches of gevent."""
     monkey = sys.modules.get("gevent.monkey")
     return getattr(import_module(module), name) if monkey is None else monkey.get_original(module, name)
 
 
 def new_queue() -> queue.SimpleQueue[Any]:
-    """A queue whose `get` blocks the thread, and which any thread may fill."""
+    """Create a queue whose `get` blocks the native thread even with gevent, and which any thread may fill."""
     made: queue.SimpleQueue[Any] = unpatched("queue", "SimpleQueue")()
     return made
 
 
 def new_lock() -> threading.Lock:
-    """A lock that blocks the thread. Its holder must not wait for a greenlet."""
+    """Create a lock that blocks the native thread even with gevent. Its holder must not wait for a greenlet."""
     made: threading.Lock = unpatched("threading", "Lock")()
     return made
 

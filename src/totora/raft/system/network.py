@@ -98,7 +98,10 @@ class _Stream(asyncio.BufferedProtocol):
             self._transport.pause_reading()
 
     async def admit(self) -> None:
-        """Check the hosts in the certificate, if that is required. Raises TlsFailed, and then closes the stream."""
+        """Check the hosts in the certificate, if that is required.
+
+        If it is refused, this closes the stream and raises TlsFailed.
+        """
         if self._check is None:
             return
         why: str | None = None
@@ -420,7 +423,7 @@ class AsyncioNetwork:
                 stream.fail(why)
 
     def _name_of(self, address: Address, handler: StreamHandler, tls: ssl.SSLContext) -> str:
-        """The name that the certificate of the other side must have if the context checks hostnames."""
+        """Return the name that the certificate of the other side must have if the context checks hostnames."""
         id = getattr(handler, "peer", None) or self._ids.get(address)
         return address[0] if id is None or not tls.check_hostname or host_check_of(tls) else f"node-{id}"
 

@@ -27,7 +27,7 @@ def _is_data(name: str) -> bool:
 
 
 def _state_index(name: str) -> int | None:
-    """The index in the name of a snapshot or a checkpoint."""
+    """Return the log index in the file name of a snapshot or a checkpoint, or None for another file."""
     return index_of(name) or index_of(name, "checkpoint")
 
 
@@ -45,7 +45,10 @@ class NodeDisk(RealDisk):
         self._missing: str | None = None
 
     def missing_file(self) -> str | None:
-        """Return a file that a restart needs, and that was deleted or replaced, or None. Raises OSError."""
+        """Return a file that a restart needs, and that was deleted or replaced, or None.
+
+        Raises OSError if the directory cannot be read.
+        """
         with self._mutex:
             self._missing = self._missing or self._find_missing()
             return self._missing

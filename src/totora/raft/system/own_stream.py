@@ -252,7 +252,7 @@ class OwnStream:
         return arrived[len(piece) :]
 
     def _take_header(self, arrived: memoryview) -> memoryview:
-        """Consume and check the header of the next record, and return the bytes after it. Raises ProtocolError."""
+        """Consume the next record's header, and return the bytes after it. Raises ProtocolError if it is invalid."""
         needed_bytes = _HEADER.size - len(self._header)
         self._header.extend(arrived[:needed_bytes])
         if self._header[0] != _FORMAT:

@@ -27,7 +27,7 @@ def require_posix(what: str) -> None:
 
 
 def command_that_sets(variables: Mapping[str, str]) -> str:
-    """The line that sets these environment variables in a POSIX shell, or in PowerShell on Windows."""
+    """Return the line that sets these environment variables in a POSIX shell, or in PowerShell on Windows."""
     if IS_POSIX:
         return "export " + " ".join(f"{name}={shlex.quote(value)}" for name, value in variables.items())
     escaped = {name: value.replace("'", "''") for name, value in variables.items()}
@@ -35,7 +35,7 @@ def command_that_sets(variables: Mapping[str, str]) -> str:
 
 
 def portable_source(source: bytes) -> bytes:
-    """Source code as a checkout on Linux has it: Git for Windows ends lines with CR LF.
+    """Convert source code to the line endings of Linux, because Git for Windows ends lines with CR LF.
 
     On POSIX it stays as it is, because data directories contain fingerprints of the unchanged bytes.
     """

@@ -8,7 +8,7 @@ _forks = 0
 
 
 def this_process() -> int:
-    """A number that no ancestor of this process has had."""
+    """Return a number that tells this process from all that it was forked from."""
     return _forks << 32 | os.getpid()
 
 

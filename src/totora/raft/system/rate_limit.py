@@ -10,7 +10,7 @@ CAUSES_MAX: Final = 1_024
 
 
 class RateLimiter:
-    """Allows each cause once per interval. It remembers a limited number of causes."""
+    """Lets a repeated event be logged once per interval for each cause. It remembers a limited number of causes."""
 
     def __init__(self, every_ns: int) -> None:
         self._every_ns = every_ns

@@ -43,12 +43,10 @@ def is_name(host: str) -> bool:
 async def look_up(
     address: Address, kind: socket.SocketKind, *, family: int = 0, flags: int = 0
 ) -> Sequence[AddrInfo]:
-    """All addresses of a host and port, as `socket.getaddrinfo` returns them.
+    """Resolve a host and port to all their addresses, as `socket.getaddrinfo` does.
 
-    Callers that ask for the same name at the same time share one request. A caller may stop waiting; the next one gets the
-    result.
-
-    Raises OSError.
+    Callers that ask for the same name at the same time share one request. It continues if a caller stops waiting.
+    Raises OSError if the address is invalid or cannot be resolved.
     """
     host, port = address
     if type(port) is not int or not 0 <= port < 65_536:
@@ -63,7 +61,7 @@ async def look_up(
 
 
 async def name_of(address: str) -> str:
-    """The name of an IP address in the reverse DNS. Raises OSError."""
+    """Look up the name of an IP address in the reverse DNS. Raises OSError if that fails."""
     get: Callable[..., tuple[str, str]] = unpatched("socket", "getnameinfo")
     name, _ = await _in_thread(get, (address, 0), socket.NI_NAMEREQD)
     return name

@@ -200,7 +200,7 @@ class SharedSocket(asyncio.Transport):
     # -- for the borrowers
 
     def send(self, data: bytes) -> bytes:
-        """Send as much as possible without waiting, and return the rest. Raises OSError."""
+        """Send as much as possible without waiting, and return the rest. Raises OSError if the connection fails."""
         try:
             return data[self._socket.send(data[:WRITE_BYTES]) :]
         except _NOT_NOW:
@@ -209,7 +209,7 @@ class SharedSocket(asyncio.Transport):
     def receive(self) -> bytes:
         """Read without waiting.
 
-        The result is empty if nothing has arrived, or the connection has ended. Raises OSError.
+        The result is empty if nothing has arrived, or the connection has ended. Raises OSError if it has failed.
         """
         try:
             return self._socket.recv(READ_BYTES)
@@ -228,7 +228,7 @@ class SharedSocket(asyncio.Transport):
         return bool(events)
 
     def duplicate(self) -> Descriptor:
-        """A descriptor that another event loop can watch, and that stays open meanwhile. Raises OSError."""
+        """Duplicate the socket's descriptor, so that another event loop can watch it. Raises OSError if that fails."""
         return Descriptor(os.dup(self._socket.fileno()))
 
 
@@ -249,7 +249,7 @@ class Descriptor:
 async def connect_shared(
     protocol: asyncio.BufferedProtocol, info: AddrInfo, tls: ssl.SSLContext | None, name: str | None
 ) -> None:
-    """Open a connection for `protocol`, with a `SharedSocket` as its transport. Raises OSError.
+    """Open a connection for `protocol`, with a `SharedSocket` as its transport. Raises OSError if that fails.
 
     name: the name in the certificate of the other side.
     """

@@ -116,8 +116,9 @@ def bound(found: AddrInfo) -> socket.socket:
 
 
 def all_bound(infos: Sequence[AddrInfo]) -> list[socket.socket]:
-    """Bound sockets for all of these addresses that this host has, because a name may resolve to one of each family. Raises
-    OSError.
+    """Bind a socket to each of these addresses that this host has, because a name may resolve to one of each family.
+
+    Raises OSError if it has none of them, or if one cannot be bound.
     """
     sockets: list[socket.socket] = []
     missing: OSError | None = None

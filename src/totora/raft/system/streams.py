@@ -41,7 +41,7 @@ def _write(descriptor: int, data: bytes) -> int:
 
 
 def write_all(descriptor: int, data: bytes) -> None:
-    """Block until the data is written, without the lock of a stream. Raises OSError."""
+    """Write all data to a descriptor, without the lock of a Python stream. Raises OSError if that fails."""
     while data:
         try:
             data = data[_write(descriptor, data) :]

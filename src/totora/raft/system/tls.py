@@ -20,7 +20,7 @@ from .log_messages import log_event
 _Path: TypeAlias = str | PathLike[str]
 
 CHAIN_BYTES_MAX: Final = 1 << 20
-"""The part of a file with certificates that is examined for dates and issuers."""
+"""The number of bytes at the start of a certificate file that are examined for dates and issuers."""
 
 _CHAIN: Final = "_totora_chain"
 
@@ -93,7 +93,7 @@ def _why(error: Exception | None) -> str:
 
 
 def common_name(certificate: Mapping[str, Any] | None) -> str:
-    """The common name in a certificate as `getpeercert` returns it, or "" if there is none."""
+    """Return the common name in a certificate as `getpeercert` returns it, or "" if there is none."""
     subject = (certificate or {}).get("subject", ())
     return next((value for part in subject for name, value in part if name == "commonName"), "")
 
@@ -105,7 +105,10 @@ def share_authority(first: ssl.SSLContext, second: ssl.SSLContext) -> bool:
 
 
 class _Files:
-    """PEM files, and the latest contexts that `load` has made from them. Raises ConfigurationError."""
+    """PEM files, and the latest contexts that `load` has made from them.
+
+    The constructor raises ConfigurationError if they cannot be loaded.
+    """
 
     def __init__(self, paths: Sequence[_Path], load: Callable[[], Sequence[ssl.SSLContext]]) -> None:
         self._paths, self._load = paths, load
@@ -128,11 +131,11 @@ class _Files:
         return contexts
 
     def _read_state(self) -> list[tuple[int, ...] | None]:
-        """A value that changes when a file is replaced or written."""
+        """Return a value that changes when one of the PEM files is replaced or written."""
         return [_state_of(path) for path in self._paths]
 
     def newest(self) -> Sequence[ssl.SSLContext]:
-        """The current contexts. They are made again if a file has changed.
+        """Return the current TLS contexts. They are made again if a file has changed.
 
         If that fails, the old contexts remain, and each call tries again, because the cause may pass without a change of the
         files. Each cause is logged once.
@@ -153,7 +156,7 @@ class _Files:
 
 
 def current_context(context: ssl.SSLContext) -> ssl.SSLContext:
-    """The context for the next connection. A context of this module is replaced if its files have changed."""
+    """Return the context for the next connection. A context of this module is replaced if its files have changed."""
     origin: tuple[_Files, int] | None = getattr(context, "_totora_files", None)
     return context if origin is None else origin[0].newest()[origin[1]]
 
@@ -168,14 +171,15 @@ def why_not_renewed(context: ssl.SSLContext) -> str | None:
 
 
 def loaded_chain(context: ssl.SSLContext) -> tuple[str, list[Certificate]] | None:
-    """The file of a context's certificate, and what it contained, or None if this module has not made the context."""
+    """Return the path and the certificates of a context's certificate file, or None for a user's own context."""
     return getattr(context, _CHAIN, None)
 
 
 def tls_contexts(
     certificate: str | PathLike[str], key: str | PathLike[str], authority: str | PathLike[str]
 ) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-    """TLS 1.3 contexts for a server and a client. Pass both to `Node(tls=...)`, and the second one to `Client(tls=...)`.
+    """Create TLS 1.3 contexts for a server and a client. Pass both to `Node(tls=...)`, and the second one to
+    `Client(tls=...)`.
 
     certificate, key: PEM files of this process. The certificate of a node has the DNS name `node-<id>`, and is valid for servers
         and clients, because a node is both.
@@ -184,7 +188,7 @@ def tls_contexts(
 
     New connections use the current content of the files, so renewed certificates need no restart.
 
-    Raises ConfigurationError.
+    Raises ConfigurationError if the files cannot be loaded.
     """
     paths = (certificate, key, authority)
     server, client = _Files(paths, partial(_load_pair, *paths)).contexts
@@ -194,7 +198,7 @@ def tls_contexts(
 def tls_server_context(
     certificate: str | PathLike[str], key: str | PathLike[str], authority: str | PathLike[str] | None = None
 ) -> ssl.SSLContext:
-    """A context with TLS 1.2 or later for `Etcd.listen` and `Monitor.listen`, independent of the certificates of
+    """Create a context with TLS 1.2 or later for `Etcd.listen` and `Monitor.listen`, independent of the certificates of
     nodes::
 
         async with kv.listen("10.0.0.1:2379", tls=tls_server_context("host.pem", "host.key")):
@@ -203,7 +207,7 @@ def tls_server_context(
     certificate, key: PEM files. The certificate has the host names or addresses that clients connect to.
     authority: PEM file of a CA. Clients must show a certificate that it signed. With None, they need no certificate.
 
-    New connections use the current content of the files. Raises ConfigurationError.
+    New connections use the current content of the files. Raises ConfigurationError if they cannot be loaded.
     """
     return adjusted_context(certificate, key, authority, lambda _: None, is_server=True)
 
@@ -218,7 +222,7 @@ def adjusted_context(
 ) -> ssl.SSLContext:
     """Create a TLS context that is loaded again when its files change.
 
-    `adjust` gets each newly loaded context. Raises ConfigurationError.
+    `adjust` gets each newly loaded context. Raises ConfigurationError if the files cannot be loaded.
     """
 
     def load() -> Sequence[ssl.SSLContext]:
@@ -230,7 +234,7 @@ def adjusted_context(
 
 
 def _load_pair(certificate: _Path, key: _Path, authority: _Path) -> Sequence[ssl.SSLContext]:
-    """The contexts of a node as a server and as a client. Raises ConfigurationError."""
+    """Create a node's TLS contexts as a server and as a client. Raises ConfigurationError for an unusable file."""
     server = _load(certificate, key, authority, is_server=True, trusts_issuer=True)
     client = _load(certificate, key, authority, is_server=False, trusts_issuer=True)
     # Certificates contain node IDs instead of hostnames. The handshake of totora checks them.
@@ -242,7 +246,7 @@ def _load_pair(certificate: _Path, key: _Path, authority: _Path) -> Sequence[ssl
 def _load(
     certificate: _Path, key: _Path, authority: _Path | None, *, is_server: bool, trusts_issuer: bool = False
 ) -> ssl.SSLContext:
-    """Create one TLS context from PEM files. Raises ConfigurationError.
+    """Create one TLS context from PEM files. Raises ConfigurationError if one is unreadable or invalid.
 
     trusts_issuer: whether the CA that has issued `certificate` is trusted without its root. That does not suit a port
         whose certificate is from a public CA.
@@ -274,7 +278,7 @@ def _load(
 
 
 def _require_certificates(context: ssl.SSLContext, authority: _Path, own: Certificate | None) -> None:
-    """Make a context accept only certificates of the CAs in this file. Raises ConfigurationError.
+    """Make a context accept only certificates of the CAs in this file. Raises ConfigurationError if it is unusable.
 
     own: a certificate whose issuer is trusted without its root.
     """

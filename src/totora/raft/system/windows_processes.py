@@ -71,7 +71,7 @@ class ProcessTree:
     variables: are added to its environment.
     gets_ctrl_c: whether Ctrl-C in the console reaches it.
 
-    Raises OSError.
+    Raises OSError if the command cannot be started.
     """
 
     def __init__(self, command: Sequence[str], variables: Mapping[str, str], *, gets_ctrl_c: bool) -> None:

@@ -456,7 +456,10 @@ CLIENT_MESSAGES: Final = frozenset(get_args(ClientMessage))
 
 
 def failure(request_id: int, error: RaftError, count: int = 1) -> RequestFailed:
-    """Create the message for an error. For a read, `count` is the number of ranges that failed with it."""
+    """Create the message that reports an error to a client.
+
+    For a read, `count` is the number of ranges that failed with it.
+    """
     kind, text, first, last = _described(error)
     return RequestFailed(request_id, kind, text, first, last, count, reason_of(error))
 
@@ -498,7 +501,7 @@ def _described(error: RaftError) -> tuple[FailureKind, str, int, int]:
 
 
 def error_of(message: RequestFailed) -> RaftError:
-    """Create the exception for a message."""
+    """Create the exception that a client raises for a node's `RequestFailed` message."""
     return with_reason(_bare_error_of(message), message.reason)
 
 

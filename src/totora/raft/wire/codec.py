@@ -54,7 +54,7 @@ class Decoder:
         self._offset = 0
 
     def decode(self, header: memoryview, blob: memoryview) -> WireMessage:
-        """Decode a message and verify its batches. Raises ProtocolError."""
+        """Decode a message and verify its batches. Raises ProtocolError if either is invalid."""
         self._blob, self._offset = blob, 0
         try:
             message = self._decode(header)

@@ -145,7 +145,7 @@ class EntryCodec(EntryReader[T]):
         return self.types.fingerprint
 
     def _types_of(self, version: int) -> Any:
-        """The union of the commands that this version of the state machine knows."""
+        """Return the union of the commands that this version of the state machine knows."""
         if not self._since and not self._removed:
             return self.entry_type
         kinds: tuple[Any, ...] = get_args(self.entry_type) or (self.entry_type,)

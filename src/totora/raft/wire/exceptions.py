@@ -212,7 +212,7 @@ def _tagged(value: Any, owner: Exception | None, is_nested: bool) -> Any:
 
 
 def frames_of(error: Exception) -> str:
-    """The innermost lines of the traceback, without those of totora."""
+    """Return the innermost lines of the error's traceback, without those of totora."""
     return without_marks(_frames(error, lambda _: ""))
 
 
@@ -227,12 +227,12 @@ def _frames(error: Exception, mark: Callable[[CodeType], str]) -> str:
 
 
 def place_of(error: Exception) -> str:
-    """The innermost line of the user's code in the traceback."""
+    """Describe the innermost line of the error's traceback that is outside of totora."""
     return frames_of(error).rpartition("\n")[2].strip() or "totora"
 
 
 def place_in(stack: Iterable[tuple[FrameType, int]]) -> str:
-    """The innermost line of the user's code in a stack that begins with the innermost frame.
+    """Describe the innermost line of the user's code in a stack that begins with the innermost frame.
 
     A line of an installed package counts only if the user has none within the same call of totora.
     """
@@ -328,7 +328,7 @@ def _class_of(name: str, packages: frozenset[str], base: type = object) -> type 
 
 
 def _imported(name: str) -> type | None:
-    """Find a class without `getattr`, with which lazy modules would import something."""
+    """Find the class `module:name` in the imported modules, without `getattr`, which would load lazy modules."""
     if (fixed := class_encoded_as(name)) is not None:
         return fixed
     module, _, path = ("pydantic_core:ValidationError" if name == _PYDANTIC_ERROR else name).partition(":")

@@ -163,7 +163,7 @@ class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=65):
 
 
 def version_of(handshake: Hello | Welcome) -> int:
-    """The latest version of the state machine that the sender knows."""
+    """Return the latest version of the state machine that the sender knows."""
     return handshake.machine_version if handshake.held_version is None else handshake.held_version
 
 
@@ -297,12 +297,12 @@ class Local:
 
 
 def hash_of_list(ids: Iterable[NodeId]) -> bytes:
-    """The hash of the member IDs. Addresses are not part of it, because they may change."""
+    """Return the hash of the member IDs. Addresses are not part of it, because they may change."""
     return hashlib.sha256(",".join(map(str, sorted(ids))).encode()).digest()[:16]
 
 
 def check_hello(hello: Hello, local: Local, certified: frozenset[str] | None) -> Welcome | Refusal:
-    """Decide whether the node `local` accepts the dialler.
+    """Decide whether the node `local` accepts the dialler, which is the process that has sent `hello`.
 
     certified: the DNS names in the certificate of the dialler; None: the connection does not use TLS.
     """
@@ -323,7 +323,7 @@ def _has_other_cluster(hello: Hello, local: Local) -> bool:
 
 
 def _dialler(hello: Hello) -> str:
-    """Name the dialler in a message."""
+    """Name the process that has opened the connection, for the text of a refusal."""
     return "the client" if hello.role == "client" else f"node {hello.node_id}"
 
 
@@ -496,7 +496,10 @@ def _early_client_refusal(hello: Hello, local: Local) -> Refusal | None:
 
 
 def _value_refusal(commands: CommandDigests, values: Mapping[str, Form]) -> Refusal | None:
-    """Compare the types of values. A conflict, such as text and numbers, would cause wrong values without an error."""
+    """Return a refusal if the connecting process declares a conflicting value type for a dictionary, set or queue.
+
+    A conflict, such as text and numbers, would cause wrong values without an error.
+    """
     found = conflict(values, commands.values)
     if found is None:
         return None
@@ -508,7 +511,7 @@ def _value_refusal(commands: CommandDigests, values: Mapping[str, Form]) -> Refu
 
 
 def another_cluster(cluster_id: bytes) -> Refusal:
-    """The refusal for a client that has used another cluster at this address before."""
+    """Return the refusal for a client that has used another cluster at this address before."""
     return Refusal(
         "cluster",
         f"the address is of another cluster now, {cluster_id.hex()}: the former one was restored from a copy, or replaced. "
@@ -542,12 +545,12 @@ def _check_peer(hello: Hello, local: Local, certified: frozenset[str] | None) ->
 
 
 def is_same_process(one: Hello | Welcome, other: Hello | Welcome) -> bool:
-    """Whether two handshakes of one member come from the same start."""
+    """Whether two handshakes of one member come from the same run of its process, with no restart between them."""
     return (one.incarnation, one.start_id) == (other.incarnation, other.start_id)
 
 
 def duplicate_refusal(hello: Hello) -> Refusal:
-    """The refusal for a process that has a copy of the directory of a running member."""
+    """Return the refusal for a process that has a copy of the directory of a running member."""
     return Refusal(
         "duplicate" if hello.start_id else "store",  # Releases without start IDs cannot decode "duplicate".
         f"node {hello.node_id} is already running, and a second process has a copy of its data directory: delete the copy, "
@@ -632,7 +635,7 @@ def encode_handshake(message: Hello | Welcome | Refusal) -> list[bytes]:
 
 
 def decode_hello(header: memoryview) -> Hello:
-    """Decode the first frame of a dialler. Raises ProtocolError if it is not a valid Hello."""
+    """Decode the first frame of an incoming connection. Raises ProtocolError if it is not a valid Hello."""
     try:
         hello = _HELLO.decode(header)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:

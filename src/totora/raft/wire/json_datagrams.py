@@ -127,7 +127,7 @@ class Datagram:
         return self.envelope.hears
 
     def hello(self, source: Address) -> Hello:
-        """The `Hello` that the sender would send on a TCP connection. source: the address of the sender."""
+        """Return the `Hello` that the sender would send on a TCP connection. source: the address of the sender."""
         envelope = self.envelope
         return Hello(
             MAGIC,

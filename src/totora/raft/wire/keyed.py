@@ -97,7 +97,7 @@ def _layout_of(kind: Any) -> _Layout | None:
 
 
 def canonical_number(value: float) -> float | str:
-    """The form of a float in checksums: equal numbers have equal encodings."""
+    """Normalize a float for a checksum, so that equal numbers, such as 1.0 and 1, have equal encodings."""
     if math.isnan(value):
         # All NaNs get the same form, because the sign of a NaN depends on the processor.
         return "nan"

@@ -31,5 +31,5 @@ _DECODE_TAG: Final = msgspec.msgpack.Decoder(_Tagged).decode
 
 
 def name_of_call(call: bytes) -> str:
-    """The name of the command in an encoded call. Raises ValueError."""
+    """Return the name of the command in an encoded call. Raises ValueError if the bytes are no call."""
     return _DECODE_TAG(call).tag

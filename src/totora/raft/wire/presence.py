@@ -33,7 +33,7 @@ from .handshake import (
 )
 
 MemberMatch: TypeAlias = Literal["absent", "unmet", "same", "another"]
-"""How a member list contains the node that asks.
+"""Whether a member list contains the node that has sent a discovery request, and with which data directory.
 
 absent: the list does not contain its ID. unmet: the list contains the ID without a data directory. same: the list contains the ID
 with the same data directory. another: the list contains the ID with another data directory.

@@ -61,14 +61,14 @@ class KeptOutcome(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 @encoded_as("totora.wire.results:RecordedFailure")
 class RecordedFailure(CommandFailed):
-    """The error of a command as the leader has encoded it. A node creates it only for a caller in its own process."""
+    """The error of a command as the leader has encoded it. A node decodes it only for a caller in its own process."""
 
     def __init__(self, raised: Raised) -> None:
         RaftError.__init__(self, f"the state machine raised for the command: {raised.text}")
         self.index, self.raised = 0, raised
 
     def at(self, index: LogIndex) -> RaftError:
-        """The error for the caller of the command with this index."""
+        """Recreate the error for the caller of the command with this index."""
         return _rebuild_error(self.raised, index, _ON_NODE)
 
     # Type checkers must not see this definition, because the base class declares an ordinary attribute.
@@ -286,7 +286,8 @@ def _raised(position: int, error: RaftError) -> Raised:
 def decode_results(
     results: Results, first_index: LogIndex, packages: frozenset[str]
 ) -> list[msgspec.Raw | RaftError]:
-    """Decode outcomes. Values stay encoded, because only the caller knows their types. Raises ProtocolError.
+    """Decode outcomes. Values stay encoded, because only the caller knows their types. Raises ProtocolError if
+    `results` is malformed.
 
     first_index: the first index of the batch.
     packages: see `decode_exception`.
@@ -313,7 +314,7 @@ def split_results(results: Results) -> list[msgspec.Raw | RaftError]:
 
 
 def only_value(results: Results) -> msgspec.Raw | None:
-    """The encoded value, if there is one outcome and it is no error. Raises the errors of decoding."""
+    """Return the encoded value if `results` has exactly one outcome and that is no error, or else None."""
     return _ONLY_VALUE(results.values)[0] if results.count == 1 and not results.raised else None
 
 

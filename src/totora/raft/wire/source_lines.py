@@ -29,7 +29,7 @@ FUNCTIONS_MAX: Final = 1_024
 """The numbers of files and of functions whose digests are cached."""
 
 CANDIDATES_MAX: Final = 8
-"""The receiver tries this many of its modules whose path ends like that of a frame."""
+"""The maximum number of imported files that are searched for the source line of a frame in a remote traceback."""
 
 _MARK: Final = re.compile(r" \[source ([0-9a-f]{16})\]$", re.MULTILINE)
 _FRAME: Final = re.compile(r'  File "([^"]{1,1000}\.py)", line ([1-9][0-9]{0,8}), in ')
@@ -75,7 +75,7 @@ def without_marks(frames: str) -> str:
 
 
 def with_source(frames: str) -> str:
-    """The frames as Python prints them: each is followed by its line, if this process has the same file."""
+    """Add the source line after each frame of a remote traceback, if this process has the same file."""
     shown = frames.split("\n", FRAMES_MAX)
     for position, frame in enumerate(shown[:FRAMES_MAX]):
         if mark := _MARK.search(frame):

@@ -13,7 +13,7 @@ from ..env.clock import EPOCH_NS, MS, S
 from ..world import Host, World
 
 ERROR_MAX_NS: Final = S
-"""The error that is allowed in addition to that of the wall clocks and to the delay of the network."""
+"""How far the time of a command may differ from UTC, beyond the errors of the clocks and the network's delay."""
 
 REMEMBERED_NS: Final = 3_500 * MS
 """The time for which a clock or a link still counts as wrong after it is corrected.
@@ -58,7 +58,7 @@ class HostClocks:
         self._behind.append((now_ns, behind_ns + self._delay_ns(hosts)))
 
     def check(self, time: datetime, sent_ns: int | None) -> None:
-        """Check the time of a command that was just executed. Raises AssertionError.
+        """Check the time of a command that was just executed. Raises AssertionError if it is too far from UTC.
 
         sent_ns: the simulated time at which the command was sent, or None if a timer has caused it.
         """

@@ -37,14 +37,14 @@ class PlainLog:
         return PlainLog(self.summary.after(batch), batch.last_index, (self, batch))
 
     def upto(self, index: LogIndex) -> PlainLog:
-        """The log without the batches that begin after `index`."""
+        """Return the log without the batches that begin after `index`."""
         log = self
         while log.link is not None and log.link[1].first_index > index:
             log = log.link[0]
         return log
 
     def batches(self, first_index: LogIndex = 1) -> list[Batch]:
-        """The batches from `first_index` on."""
+        """Return the batches from `first_index` on."""
         log, batches = self, list[Batch]()
         while log.link is not None and log.last_index >= first_index:
             log, batch = log.link
@@ -109,7 +109,7 @@ class DerivedState:
 
 
 def check_deadlines(runtime: Runtime) -> None:
-    """Check that the timer of an idle node expires in time for its requests. Raises Violation."""
+    """Check that the timer of an idle node expires in time for its requests. Raises Violation if not."""
     engine = runtime._engine
     for requests in engine.proposals, engine.renewals, engine.timers, engine.reads:
         # Use a copy, because computing a deadline also refreshes the cached one.

@@ -47,7 +47,7 @@ class PlainSummary(NamedTuple):
 
     @staticmethod
     def of(summary: core.LogSummary) -> PlainSummary:
-        """The values that a `LogSummary` contains."""
+        """Convert a node's `LogSummary`, so that it can be compared with a recomputed one."""
         return PlainSummary(
             summary.configurations[-1] if summary.configurations[-1][0] else None,
             (summary.last_user_index, summary.last_user_term),
@@ -63,11 +63,11 @@ class PlainSummary(NamedTuple):
 
     @staticmethod
     def fold(batches: Iterable[Batch]) -> PlainSummary:
-        """The summary of a log with these batches, from index 1 on."""
+        """Compute the summary of a log with these batches, from index 1 on."""
         return reduce(PlainSummary.after, batches, PlainSummary())
 
     def after(self, batch: Batch) -> PlainSummary:
-        """The summary after one more batch."""
+        """Return the summary of this log after one more batch."""
         since_ns = self.time_ns if batch.term == self.term and self.time_ns else batch.leader_time_ns
         time_ns = max(since_ns, batch.leader_time_ns)
         summary = self._replace(
@@ -99,5 +99,5 @@ class PlainSummary(NamedTuple):
         )
 
     def differences(self, other: PlainSummary) -> list[str]:
-        """The names of the fields whose values differ."""
+        """Return the names of the fields in which the two summaries differ."""
         return [name for name, mine, theirs in zip(self._fields, self, other, strict=True) if mine != theirs]

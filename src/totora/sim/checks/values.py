@@ -162,7 +162,7 @@ def _text(value: Plain) -> str:
 
 
 def difference(one: Plain, other: Plain, path: str = "") -> str | None:
-    """The first place where two plain values differ, with both values. None: they are equal."""
+    """Describe the first place where two results of `plain` differ, or return None if they are equal."""
     if isinstance(one, dict) and isinstance(other, dict) and one.get("") == other.get(""):
         for key in sorted({*one, *other}):
             try:

@@ -59,14 +59,14 @@ class NondeterminismError(AssertionError):
 
 
 def current_loop() -> VirtualLoop | None:
-    """Return the virtual loop that runs in this thread. None: calls in this thread are not checked."""
+    """Return the virtual loop that runs in this thread, or None if calls in this thread are not checked."""
     loop = running_loop.current_loop()
     return loop if isinstance(loop, VirtualLoop) and not _IS_EXEMPT.get() else None
 
 
 @contextmanager
 def unguarded() -> Generator[None]:
-    """Check nothing in this block. It is for calls of the user's code whose results do not affect the run."""
+    """Turn off the determinism checks in this block, for user code whose results do not affect the run."""
     token = _IS_EXEMPT.set(True)
     try:
         yield

@@ -82,7 +82,7 @@ def _report(does: str, instead: str) -> None:
 
 
 def _unordered(members: object) -> str | None:
-    """The type of the members, if this is a set of several members and a simulation runs. Otherwise None."""
+    """Return the name of the members' type if `members` is a set whose order could make replicas differ, or None."""
     if not isinstance(members, (set, frozenset)) or len(members) < 2 or current_loop() is None:
         return None
     if is_run_once():
@@ -198,9 +198,9 @@ _CHECKS: Final[dict[object, Callable[..., Any]]] = {
 
 
 def _placeholder(check: Callable[..., Any], where: ast.expr) -> ast.expr:
-    """A constant in place of a check, so that no namespace needs a name for it. `_filled` replaces it with the function.
+    """Return a constant that stands for the function `check` in a syntax tree, until `_filled` replaces it.
 
-    The tree cannot contain the function itself.
+    The tree cannot contain the function itself, and a name would have to be added to the user's module.
     """
     return ast.copy_location(ast.Constant(f"<totora: {check.__name__}>"), where)
 

@@ -21,8 +21,7 @@ class VirtualCallThreads:
     """Simulates the threads for slow user code (`ports.CallThreads`) in the process of one node.
 
     duration_ns: returns how long the next job takes. A job that outlasts the wait of the event loop does its work at
-        the
-        end of that time, when the state has changed most.
+        the end of that time, when the state has changed most.
     sleepers: if given, it runs the jobs instead, and their commands choose their own durations.
     """
 

@@ -32,7 +32,7 @@ SHUTDOWN_NS: Final = 60_000_000_000
 """The maximum virtual time for remaining tasks to end after a run."""
 
 CLOCK_ERROR: Final = 1.2
-"""The tolerance for a node's clock, which may be wrong by a tenth (fault `drift`), as a factor."""
+"""The factor by which checks widen durations, because a node's clock may be 10 % fast or slow (fault `drift`)."""
 
 EPOCH_NS: Final = 1_700_000_000_000_000_000
 

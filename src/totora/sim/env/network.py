@@ -257,7 +257,7 @@ class _End:
 
 
 class _Socket:
-    """A socket that is in `table` under its address until it is closed. Raises OSError."""
+    """A simulated socket, which is in `table` until it is closed. Raises OSError if its address is in use."""
 
     def __init__(self, port: NetworkPort, address: Address, table: dict[Address, Any]) -> None:
         if address in table:
@@ -350,7 +350,7 @@ class VirtualNetwork:
     # -- faults
 
     def link(self, source: str, target: str) -> Link:
-        """The link from one host to another. Its fields may be changed."""
+        """Return the link from one host to another. Its fields may be changed."""
         link = self._links.get((source, target))
         if link is None:
             link = self._links[source, target] = Link()

@@ -15,5 +15,5 @@ def pick(rng: Random, items: Sequence[T]) -> T:
 
 
 def between(rng: Random, low: int, high: int) -> int:
-    """An integer from `low` up to, but not including, `high`; or `low` if both are equal."""
+    """Draw an integer from `low` up to, but not including, `high`; or `low` if both are equal."""
     return low + int((high - low) * rng.random())

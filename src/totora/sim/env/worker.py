@@ -20,7 +20,7 @@ WORK_NS: Final = (50_000, 500_000)
 
 
 class VirtualWorker:
-    """`ports.Worker` that executes one job at a time, in order.
+    """A simulated worker thread (`ports.Worker`) that executes one job at a time, in order.
 
     delay_ns: the minimum and maximum duration of a job. It may be changed at any time.
     bytes_per_s: the speed of the disk, which also limits jobs. With a low speed, a small file takes as long as a large one.

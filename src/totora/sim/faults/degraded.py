@@ -12,7 +12,7 @@ from .callers import CALLER_HOST, SHORT_TIMEOUTS_S, Caller
 from .injector import Injector, Undo, fault, node_fault
 
 CALLERS_MAX: Final = 2
-"""The number of callers that `short-timeouts` starts in one run."""
+"""The number of clients after which the fault `short-timeouts` reuses its clients instead of starting new ones."""
 
 
 @node_fault("ping-only", (1_000, 20_000))

@@ -148,14 +148,14 @@ class Injector:
     # -- used by the faults
 
     def hosts(self) -> list[Host]:
-        """The hosts that are not permanently lost."""
+        """Return the hosts that are not permanently lost."""
         return [host for id, host in self.world.hosts.items() if id not in self.lost]
 
     def running(self) -> list[Host]:
         return [host for host in self.hosts() if host.up]
 
     def leader(self) -> Host | None:
-        """The first node that believes that it is the leader."""
+        """Return the host of the first node that believes that it is the leader, or None."""
         return next((host for host in self.hosts() if host.role == "leader"), None)
 
     def any_host(self, rng: random.Random) -> Host:
@@ -241,7 +241,7 @@ def _block(
 
 InjectAtNode: TypeAlias = Callable[[Injector, Host, random.Random], Undo | None]
 Inject: TypeAlias = Callable[[Injector, random.Random], Undo | None]
-"""A function that injects a fault, and returns the function that ends it. None: the fault is not possible now."""
+"""A function that injects a fault, and returns the function that ends it, or None if it is not possible now."""
 
 
 @dataclass(slots=True, frozen=True)

@@ -77,7 +77,7 @@ def _restart_removed(injector: Injector) -> None:
 
 
 def _random_change(injector: Injector, configuration: Configuration, rng: random.Random) -> Change | None:
-    """A random change, which may be invalid. None: after the change, too many voters would be nodes without their disks."""
+    """Choose a membership change, which may be invalid. Returns None if it would leave no majority with disks."""
 
     def one_of(ids: list[NodeId]) -> list[NodeId]:
         return [pick(rng, ids)] if ids else []

@@ -26,7 +26,10 @@ BACKUP: Final = "backup"
 TIMEOUT_S: Final = 5.0
 CONNECTS_S: Final = 60.0
 CLOCKS_NS: Final = (EPOCH_NS, 1_796_200_000 * S)
-"""Times on the clock of an operator: a wrong one, and one from which the skipped indexes are computed."""
+"""The wall-clock times at which a simulated restore or recovery runs.
+
+The first stands for a wrong clock. From the second, the new cluster computes how many log indexes it skips.
+"""
 
 
 @node_fault("restore")
@@ -99,7 +102,7 @@ def _move(injector: Injector, host: Host, rng: random.Random) -> Undo | None:
 
 
 async def check_new_address(world: World, host: Host) -> None:
-    """Check that a healthy cluster finds a member which stays at a new address. Raises Violation."""
+    """Check that a healthy cluster finds a member which stays at a new address. Raises Violation if not."""
     await host.stop()
     host.repair()
     host.move(PORT - 1)

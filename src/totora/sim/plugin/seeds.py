@@ -74,7 +74,7 @@ class _Marked:
     size, machine, entry_type, settings: as in `Cluster`.
     start: whether all nodes are started before the test begins.
     seconds: the duration of random faults, from the beginning of the test. They end earlier if the test does.
-    faults: the kinds of random faults. Default: all faults from which nodes recover.
+    faults: the kinds of random faults. Default: `CHAOS`, as in `Cluster.storm`.
     hash_seeds: whether some seeds run again with another PYTHONHASHSEED.
     """
 
@@ -90,7 +90,9 @@ class _Marked:
 
 
 def _marked(item: pytest.Item) -> _Marked | None:
-    """The arguments of the mark, if the test uses this plugin. Other plugins may have a mark with the same name."""
+    """Return the arguments of a test's mark `simulate`, or None if it has no such mark or uses no fixture of this
+    plugin. Other plugins may have a mark with the same name.
+    """
     mark = item.get_closest_marker("simulate")
     if mark is None or not _uses_fixtures(item):
         return None
@@ -435,7 +437,7 @@ def _differs(item: pytest.Item, digests: dict[int, str]) -> str | None:
 
 
 def _inherited_options(config: pytest.Config) -> list[str]:
-    """The options with which another pytest process finds the same test."""
+    """Return the options with which another pytest process finds the same test."""
     options = [
         "-q",
         "-p",

@@ -194,7 +194,7 @@ class _State(NamedTuple):
 
 
 class _Model:
-    """The state after each order of the log, whether it has succeeded or not.
+    """The expected state of `Bank` after each command in the log, whether it has succeeded or not.
 
     reserves: the reserve after each order, by its number.
     timers: the number of the order of each timer that a successful command has set.

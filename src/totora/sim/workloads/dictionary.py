@@ -86,7 +86,7 @@ class Revisions:
             self.by_key[item.key].append(item)
 
     def seen_by(self, call: Call) -> list[Item]:
-        """The states that the key had while the operation was in progress, in order."""
+        """Return the states that the key had while the operation was in progress, in order."""
         before = [item for item in self.by_key[call.key] if item.revision <= call.known]
         later = [item for item in self.by_key[call.key] if call.known < item.revision <= call.applied]
         return [*(before[-1:] or [Item(call.key, b"", 0, is_gone=True)]), *later]
@@ -242,7 +242,7 @@ class DictWorkload:
         return Dictionary.put.messages[f"{Dictionary.__name__}.put"]("farewell", f"from {id}".encode())
 
     def check(self, log: Sequence[Entry[Any]], hosts: Sequence[Host]) -> None:
-        """Compare the final state machines, all results and all watched changes. Raises AssertionError."""
+        """Raise AssertionError unless the final state machines, all results and all watched changes agree."""
         states = [_state(host.machine) for host in hosts]
         assert all(state == states[0] for state in states), "all dictionaries are the same"
         revisions = Revisions(states[0][0])
@@ -313,7 +313,7 @@ def _state(machine: Any) -> tuple[list[Item], dict[str, Item]]:
 
 
 def fits(call: Call, revisions: Revisions) -> bool:
-    """Whether the result is correct at one position in the order of changes."""
+    """Whether a call's result is correct for one of the states that its key had during the call."""
     seen = revisions.seen_by(call)
     steps = list(pairwise(seen))
     match call.kind:
@@ -346,5 +346,5 @@ def _value(item: Item) -> str | None:
 
 
 def _revision(item: Item) -> int:
-    """The revision of a key as `put_if` expects it: 0 for an absent key."""
+    """Return the revision of a key as `put_if` expects it: 0 for an absent key."""
     return 0 if item.is_gone else item.revision

@@ -359,7 +359,7 @@ class HoldingWorkload:
         return self._final_object.keep([])  # type: ignore[attr-defined]
 
     def check(self, log: Sequence[Entry[Any]], hosts: Sequence[Host]) -> None:
-        """Check the final state machines after all clients have ended. Raises AssertionError.
+        """Check the final state machines after all clients have ended. Raises AssertionError if one is wrong.
 
         All state machines must agree, nothing may be held, and no job may be lost.
         """

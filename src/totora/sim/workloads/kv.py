@@ -304,7 +304,7 @@ class KvWorkload:
         return Put("farewell", f"from {id}")
 
     def check(self, log: Sequence[Entry[Command]], hosts: Sequence[Host]) -> None:
-        """Compare the client history and the final state machines with the final log of all nodes. Raises AssertionError."""
+        """Raise AssertionError unless the history is linearizable, and results and states agree with the final log."""
         assert all(call.status is not None for call in self._calls), "every operation has an outcome"
         verdict = check_history(self.history)
         assert not verdict.violations, f"the history is not linearizable: {verdict.violations[0]}"
@@ -373,7 +373,7 @@ def _operation(call: _Call, number: int) -> Operation:
 
 
 def _after(request: _Request, result: Value | None) -> Value | None:
-    """The value of the key after an operation, given the result of the state machine."""
+    """Return the value of the key after an operation, given the result of the state machine."""
     machine = KeyValue()
     if result is not None:
         machine.apply(Put(request.key, result))

@@ -287,7 +287,7 @@ class LogWorkload:
         return f"through {id}"
 
     def check(self, log: Sequence[Entry[str]], hosts: Sequence[Host]) -> None:
-        """Compare all responses with the final log that all nodes agree on. Raises AssertionError."""
+        """Raise AssertionError if a response contradicts the final log that all nodes agree on."""
         _Check(log, self.operations).run()
 
 

@@ -245,7 +245,7 @@ class OverloadWorkload:
             await flood
 
     async def run_without_faults(self) -> None:
-        """Repeat the load after the faults have ended, and check the outcomes of all calls. Raises AssertionError."""
+        """Repeat the load after the faults have ended, and raise AssertionError if any call had a wrong outcome."""
         await asyncio.gather(*self._tasks)
         client, handle = self.connect()
         async with client:

@@ -98,7 +98,7 @@ class OverloadedCluster:
         self.connected: Final = AsyncExitStack()
 
     def run(self, scenario: Callable[[], Awaitable[None]] | None = None) -> None:
-        """Start the cluster, run the events, and check the effects of all calls. Raises AssertionError.
+        """Start the cluster, run the events, and raise AssertionError if a call has a wrong outcome or effect.
 
         scenario: runs in place of the random events.
         """

@@ -103,7 +103,7 @@ class ReportedCluster:
     def run(self) -> None:
         """Run the clients and the events, and check the answers.
 
-        Raises AssertionError, and QueryFailed for an error within a query.
+        Raises AssertionError for a wrong answer, and QueryFailed for an error within a query.
         """
         self.world.run(self._play)
 

@@ -39,7 +39,7 @@ PART_LINES: Final = 16
 FILE: Final = "journal"
 
 DELAYS_NS: Final = ((1_000, 20_000), (1_000, 20_000), (50_000, 500_000), (MS, 40 * MS))
-"""The time for a job of the machine. Some machines are faster than the log, and some are much slower."""
+"""The ranges for the duration of a stored machine's jobs. Each host gets one, so some lag far behind their log."""
 
 ONCE: Final = "a stored machine gets each command once"
 NEEDED: Final = "a start restores only data that is older than the snapshot"

@@ -142,7 +142,7 @@ class EditedCluster:
             host.machine_delay_ns = pick(self._rng, ((1_000, 20_000), (MS, 20 * MS)))
 
     def run(self) -> None:
-        """Run the scenario with all its checks. Raises AssertionError."""
+        """Run the scenario with all its checks. Raises AssertionError if one fails."""
         self.world.run(self._play)
 
     def _new_machine(self) -> BareStamps:

@@ -269,7 +269,7 @@ class _Model:
 
 
 def _check_timeout(error: Exception, took_s: float, timeout_s: float, host: Host | None) -> None:
-    """Check a call that has ended without an outcome. Raises AssertionError."""
+    """Raise AssertionError if a call has failed before its timeout, although its node serves and is not overloaded."""
     assert took_s * CLOCK_ERROR >= timeout_s or isinstance(error, Overloaded) or _has_ceased(host), (
         f"a call ends without an outcome only at its timeout: {error!r} after {took_s:.3f} of {timeout_s} s"
     )
@@ -581,7 +581,7 @@ class TimersWorkload:
         return Agenda.call.messages["Agenda.call"](Request(name))
 
     def check(self, log: Sequence[Entry[Any]], hosts: Sequence[Host]) -> None:
-        """Check the final state machines. Raises AssertionError."""
+        """Raise AssertionError unless each node has the expected timers and idempotency keys at the end."""
         for host in hosts:
             assert isinstance(host.machine, Objects), "each node has a machine"
             assert host.machine.timers.dues.keys() == {timer.id for timer in self._model.pending.values()}, (

@@ -19,7 +19,10 @@ from .linearizability import _ABSENT, Call, _call_of, _Search, _Undecided
 from .operations import Operation
 
 STEPS_MAX: Final = 50_000
-"""The maximum number of search steps for a weakened history. After it, the history is skipped, and the result may be larger."""
+"""The maximum number of search steps to check whether a simplified history still fails.
+
+After it, that simplification is skipped, so the reported part may be larger than necessary.
+"""
 
 TRIALS_MAX: Final = 1_000
 
@@ -115,9 +118,9 @@ class _Reducer:
 
 
 def smallest_part(history: Iterable[Operation]) -> Part | None:
-    """Return the smallest part of the history of one key that is not linearizable.
+    """Reduce the history of one key to a small part that is still not linearizable.
 
-    None: the history is linearizable, or the search takes too long.
+    Returns None if the history is linearizable, or the search takes too long.
     """
     calls = [call for operation in history if (call := _call_of(operation)) is not None]
     calls.sort(key=lambda call: call.call_ns)

@@ -27,7 +27,10 @@ from .operations import Operation, Value
 S = TypeVar("S", bound=Hashable)
 
 STEPS_MAX: Final = 500_000
-"""The maximum number of search steps for one return. After it, the history is reported as undecided, never as linearizable."""
+"""The maximum number of search steps for one completed operation.
+
+After it, the history is reported as undecided, never as linearizable.
+"""
 
 
 @dataclass(slots=True, eq=False)
@@ -241,7 +244,7 @@ class _Search(Generic[S]):
         return settled
 
     def _observed(self, state: S, done: int) -> int:
-        """Add to `done` all pending observations that this state allows. They change nothing, so a delay has no benefit."""
+        """Add to `done` all pending reads that this state allows. They change nothing, so a delay has no benefit."""
         for number in self._pending:
             call = self._calls[number]
             if call.observes and not done & 1 << number and call.effect(state) is not None:
@@ -315,7 +318,7 @@ def _appended(suffix: str) -> Callable[[Hashable], Hashable | None]:
 
 
 def _call_of(operation: Operation) -> Call[Hashable] | None:
-    """Convert an operation for the checker. None: the operation implies nothing about the state."""
+    """Convert an operation for the checker. Returns None if it implies nothing about the state."""
     unknown = operation.status == "unknown"
     if operation.status == "fail" and not operation.mismatch:
         return None

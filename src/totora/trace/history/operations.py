@@ -17,15 +17,14 @@ import msgspec
 OperationKind: TypeAlias = Literal["get", "put", "append", "cas", "delete"]
 Status: TypeAlias = Literal["ok", "fail", "unknown"]
 Value: TypeAlias = Any
-"""Any JSON value. None: the key is absent."""
+"""The value of a key in a history: any JSON value, or None if the key is absent."""
 
 
 class Operation(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """An operation of a client on one key: a line of a history.
 
     value: for a get the value that was read (None: absent), for a cas `[old, new]`, for an append the suffix, for a put
-        the new
-        value.
+        the new value.
     mismatch: the cas failed because it found another value, so it counts as a read.
     actual: that value, if it is known.
     """

@@ -62,7 +62,7 @@ class Log:
             self.jump = far.jump if before.depth - far.depth == far.depth - far.jump.depth else before
 
     def upto(self, index: int) -> Log | None:
-        """The beginning of this log that ends at `index`; None if no batch ends there."""
+        """Return the beginning of this log that ends at `index`, or None if no batch ends there."""
         log = self
         while log.last_index > index:
             log = log.jump if log.jump.last_index >= index and log.jump is not log else log.before or log
@@ -72,7 +72,7 @@ class Log:
         return self.upto(other.last_index) is other
 
     def term_at(self, index: int) -> int | None:
-        """The term of the entry at `index`. None: the log has no such entry."""
+        """Return the term of the entry at `index`, or None if the log has no such entry."""
         log = self
         while log.before is not None and log.before.last_index >= index:
             log = log.jump if log.jump.last_index >= index else log.before
@@ -87,7 +87,7 @@ class Logs:
         self._by_end: dict[tuple[int, int], Log] = {}
 
     def extended(self, log: Log, ref: BatchRef, node: int) -> Log:
-        """`log` with one more batch. Raises Violation if another server has different entries there."""
+        """Return `log` with one more batch. Raises Violation if another server has different entries there."""
         known = self._by_end.get((ref.last_index, ref.term))
         if known is None:
             voters, configured_at = log.voters, log.configured_at
@@ -216,7 +216,7 @@ class State:
         self.committed_in: Final[dict[int, Log]] = {}
 
     def snapshot(self, node: int, entry_id: EntryId) -> Log:
-        """The log that a snapshot contains. Raises Violation if it was not committed."""
+        """Return the log that a snapshot contains. Raises Violation if it was not committed."""
         index, term = entry_id
         log = self.committed.upto(index)
         if log is None or log.term != term:

@@ -68,7 +68,7 @@ class Specification:
         return self._state.committed.last_index
 
     def check(self, record: Record) -> None:
-        """Check one record of a trace. Raises Violation."""
+        """Check one record of a trace. Raises Violation if the specification does not allow it."""
         match record:
             case Step():
                 self.step(record)
@@ -82,7 +82,7 @@ class Specification:
                 assert_never(record)
 
     def committed(self, index: int) -> Iterator[EntryId]:
-        """The index and term of the last entry of each committed batch, from the batch that ends at `index` back to the first."""
+        """Yield the last index and the term of each committed batch, backwards from the one that ends at `index`."""
         log = self._state.committed.upto(index)
         assert log is not None, "the index is the end of a committed batch"
         while log.before is not None:
@@ -94,7 +94,7 @@ class Specification:
         return self._state.committed.term_at(index) == term
 
     def state_of(self, node: int) -> ServerState | None:
-        """The state of a server according to the specification. None: it was never started."""
+        """Return the state of a server according to the specification, or None if it was never started."""
         server = self._state.servers.get(node)
         if server is None:
             return None
@@ -167,7 +167,7 @@ class Specification:
     # -- a step
 
     def step(self, record: Step) -> None:
-        """Check one step of one server. Raises Violation."""
+        """Check one step of one server. Raises Violation if the specification does not allow it."""
         self.steps += 1
         node = record.node
         server = self._state.servers.get(node)
