@@ -48,7 +48,7 @@ _FALSE: Final = ("0", "false", "f", "no", "n", "off", "")
 
 
 def describe_no_cluster(service: str = "MODULE:service") -> str:
-    """Tell the user how to give this service a cluster."""
+    """Return a message that tells the user how to configure a cluster for this service."""
     return (
         "no cluster is configured: set TOTORA_NODES (1=host:port,2=...) or pass nodes= to Service; "
         f"for development use `totora run {service} --dev -- COMMAND`, and in tests "
@@ -57,7 +57,7 @@ def describe_no_cluster(service: str = "MODULE:service") -> str:
 
 
 def variable_of(option: str) -> str:
-    """The variable for an option or argument: TOTORA_TLS_CA for `--tls-ca` and `tls_ca`."""
+    """Return the environment variable for an option or argument: TOTORA_TLS_CA for `--tls-ca` and `tls_ca`."""
     return f"TOTORA_{option.removeprefix('--').replace('-', '_').upper()}"
 
 

@@ -35,7 +35,9 @@ class Rule(IntEnum):
     DEAD_LETTERS = 2
     """A `Queue` keeps the jobs that have failed too often as dead letters."""
     SKIPPED_NUMBERS = 2
-    """After a restore from a backup, objects skip the numbers that may have been issued."""
+    """After a restore from a backup, objects skip the revisions, IDs and tokens that may have been issued since the
+    backup.
+    """
     COMPARE_ERROR_TYPES = 2
     """Replicas compare only the types of errors, not their arguments."""
 
@@ -117,7 +119,7 @@ class Rule(IntEnum):
     LATER_NUMBERS = 7
     """Snapshots record the revisions and IDs that a restore has skipped, so that objects added later skip them too."""
     PROGRESS_REPORTS = 7
-    """A node reports the progress of requests, with `Receiving` and `QueryState`, to clients of this feature level."""
+    """A node tells clients of this feature level that their requests are still arriving or running."""
     FULL_COMPARISONS = 7
     """A `StateReport` says how far the node has executed the log, and whether it could compute its checksums."""
 
@@ -171,7 +173,7 @@ class Rule(IntEnum):
     UNDO = 9
     """An entry can return records to former values, and delete them, for `totora undo`."""
     PAGES_BEFORE = 9
-    """A command that every node executes can pass `before` to the method `page` of a table or an index."""
+    """A command that every node executes can read a table or an index backwards, with `page(before=...)`."""
 
     SQLITE_BUILDS = 10
     """`SqliteMachine` turns `legacy_alter_table` and `reverse_unordered_selects` off, refuses `fts3_tokenizer()`, and checks
@@ -179,7 +181,9 @@ class Rule(IntEnum):
     SQLITE_COUNTERS = 10
     """`SqliteMachine` refuses a statement whose ignored row raises a counter of AUTOINCREMENT to the largest rowid."""
     SQLITE_COMPILE_ERRORS = 10
-    """If a cached statement of a `SqliteMachine` no longer compiles, that error precedes one of its parameters."""
+    """If a cached statement of a `SqliteMachine` no longer compiles and also has wrong parameters, the compilation
+    error is raised.
+    """
     EMPTY_QUERIES = 10
     """A node distinguishes a query whose encoding is empty from a request for the version, which has no query."""
     STORED_COMPARISONS = 10
@@ -204,7 +208,8 @@ class Rule(IntEnum):
     CHOSEN_ROWIDS = 12
     """The log has the rowid that an INSERT has chosen at the leader, and a node that gets another one halts."""
     OWN_OUTCOMES = 12
-    """If a majority has halted because it cannot repeat the leader's SQL, an entry lets it keep its own outcomes.
+    """If a majority has halted because it cannot repeat the leader's SQL, an entry lets it continue with the rows that
+    this SQL gives on its own databases.
 
     Release 0.9.0 ignores that entry, and stays halted.
     """
@@ -213,7 +218,7 @@ class Rule(IntEnum):
     LOST_STATEMENTS = 12
     """A client waits for a read of a SQL connection as long as it runs, and repeats it once if its node is lost."""
     SQLITE_PARAMETERS = 12
-    """The checks of a `SqliteMachine` read a parameter such as `:a(')`, and a text without its end, as SQLite does."""
+    """The checks of a `SqliteMachine` parse a parameter such as `:a(')`, and an unclosed string, as SQLite does."""
     SQL_FUNCTIONS = 12
     """Logged SQL can include the leader's results of Python functions, which other nodes use in place of their own."""
     DEFERRED_KEYS = 12

@@ -36,7 +36,9 @@ def library_of(version: int) -> int:
 
 
 def is_undecided(version: int) -> bool:
-    """Whether this is the version with which a new cluster waits for its leader to run the migrations of the program."""
+    """Whether this version number marks a new cluster that still waits for its leader to run the program's
+    migrations.
+    """
     return not program_of(version) and library_of(version) >= Rule.EFFECTS
 
 

@@ -141,7 +141,7 @@ def _of_durations(original: _Function, connector: object, left: object, right: o
 def _add_number(values: list[object], value: object) -> None:
     if len(values) >= AGGREGATED_VALUES_MAX:
         _refuse(f"this aggregate has over {AGGREGATED_VALUES_MAX:,} values", "use fewer rows")
-    # Django cannot compute with texts or blobs, but would first keep all of them.
+    # Refuse texts and blobs at once. Django's aggregates cannot compute with them, but would first keep all of them.
     if isinstance(value, str | bytes):
         raise TypeError
     values.append(value)

@@ -55,7 +55,7 @@ def _request_in(frame: FrameType) -> Any:
     """Find Django's request among the variables of a call, because no signal passes it. A decorator has it in `args`."""
     arguments = frame.f_locals.get("args")
     candidates = (frame.f_locals.get("request"), *(arguments if type(arguments) is tuple else ()))
-    # `isinstance` would evaluate a lazy object, such as a user.
+    # Test the type directly, because `isinstance` would evaluate one of Django's lazy objects, such as a user.
     return next((each for each in candidates if issubclass(type(each), HttpRequest)), None)
 
 

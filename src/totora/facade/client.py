@@ -81,7 +81,7 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
     settings: only `request_timeout_s` and the sizes of entries matter for a client.
     ports: clock, network and random numbers, for simulations. Default: the real ones.
 
-    Raises ConfigurationError, also from requests if every node has rejected this client.
+    Raises ConfigurationError for invalid arguments. Requests raise it too if every node has rejected this client.
     """
 
     def __init__(
@@ -212,7 +212,7 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     @must_be_awaited()
     async def statuses(self, *, timeout_s: float = STATUS_TIMEOUT_S) -> dict[NodeId, NodeStatus | RaftError]:
-        """The state of each node, or the error if it does not answer. All nodes are asked at the same time."""
+        """Return the state of each node, or the error if it does not answer. All nodes are asked at the same time."""
         self._find_backend().check_open()
         asked = {id: status_of(self._open_ports, address, timeout_s) for id, address in self._nodes.items()}
         return dict(zip(asked, await asyncio.gather(*asked.values()), strict=True))
@@ -221,7 +221,8 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
     async def snapshot(self, id: NodeId, *, timeout_s: float | None = None) -> SnapshotStatus:
         """Take a snapshot on node `id` now, and compact its log. Returns the newest snapshot.
 
-        Raises SnapshotFailed, Unavailable, ConfigurationError, NodeStopped.
+        Raises SnapshotFailed if the node could take none, Unavailable if it does not answer, ConfigurationError if `id`
+        is not in `nodes`, and NodeStopped if the client has stopped.
         """
         link, address = self._find_backend(), self._address_of(id)
         link.check_open()
@@ -235,7 +236,8 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
             await client.repair(3, source=1)
 
-        Raises RepairFailed, Unavailable, ConfigurationError, NodeStopped.
+        Raises RepairFailed if the node refuses or fails to replace its state, Unavailable if it does not answer,
+        ConfigurationError if `id` is not in `nodes`, and NodeStopped if the client has stopped.
         """
         link, address = self._find_backend(), self._address_of(id)
         link.check_open()
@@ -250,7 +252,8 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
             for difference in await client.acknowledge(3):
                 print(difference)
 
-        Raises Unavailable, ConfigurationError, NodeStopped.
+        Raises Unavailable if the node does not answer, ConfigurationError if `id` is not in `nodes`, and NodeStopped if
+        the client has stopped.
         """
         link, address = self._find_backend(), self._address_of(id)
         link.check_open()
@@ -258,14 +261,16 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     @must_be_awaited()
     async def finalize(self, *, force: bool = False, timeout_s: float | None = None) -> UpgradeStatus:
-        """Put the release that all members run in force, after `Settings.hold` or a failed migration. It can be repeated.
-        All members compare their states first, so a large state needs a longer timeout.
+        """Put the release that all members run in force, after `Settings.hold` or a failed migration.
+
+        It can be repeated. All members compare their states first, so a large state needs a longer timeout.
 
         force: run the migrations even if the members have different source code.
 
         Raises ConfigurationError if the members run different releases, one reports a difference between the replicas,
         or a migration fails; then nothing has changed.
-        Raises Unavailable at the timeout; then a migration that has begun continues. Raises NodeStopped.
+        Raises Unavailable at the timeout; then a migration that has begun continues. Raises NodeStopped if the client
+        has stopped.
 
         Example::
 
@@ -286,7 +291,7 @@ class Client(MachineApi[T, ResultT_co, QueryT_contra, AnswerT_co]):
         agree. Machines in memory are compared by the bytes of their snapshots, which may also differ for equal states.
 
         Raises ConfigurationError if a member is down, or the machine lacks snapshots, or a stored one lacks `content`.
-        Raises Unavailable, NodeStopped.
+        Raises Unavailable at the timeout, and NodeStopped if the client has stopped.
 
         Example::
 

@@ -34,7 +34,9 @@ class Delayed:
         timeout_s: float | None,
         after: asyncio.Future[Any] | None = None,
     ) -> None:
-        """Call `send` with the remaining time when the earlier commands are sent. Raises Overloaded.
+        """Queue a command: call `send` with its remaining time once the earlier commands are sent.
+
+        Raises Overloaded if the queue is full.
 
         fail: gets the error of `send`, or Unavailable after the timeout.
         after: also wait for this answer. For the first command, it must have the same timeout.

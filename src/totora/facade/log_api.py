@@ -97,7 +97,8 @@ class LogApi(Lifecycle, Generic[T]):
         prev_log_index, prev_log_term: append only if this is the last entry of a user in the log. Pass 0 for both to
             append only if there is no such entry yet.
         timeout_s: how long to wait for the outcome. Default: the setting `request_timeout_s`.
-        Raises InvalidRequest, EntryTooLarge, LogMismatch, Overloaded, Unavailable, OutcomeUnknown, NodeStopped.
+        Raises InvalidRequest or EntryTooLarge for unusable entries, LogMismatch if the condition fails, Overloaded or
+        Unavailable if the request had no effect, OutcomeUnknown if it may have one, and NodeStopped after a stop.
         """
         return asked(
             lambda respond: self._append(
@@ -198,7 +199,8 @@ class LogApi(Lifecycle, Generic[T]):
         waiters.group = backend.open_group(need_bytes, self._group_bytes, timeout_s, waiters.resolve)
         waiters.deadline_ns = waiters.group.deadline_ns
         if former is not None:
-            # A group and its callers refer to each other. Without this, only the garbage collector could free them.
+            # Break the reference cycle between the former request and its callers, which only the garbage collector
+            # could free.
             del former.group
         return waiters
 
@@ -215,7 +217,8 @@ class LogApi(Lifecycle, Generic[T]):
         end_index: by default, the last committed entry. The result is empty if `start_index` is beyond that.
         read: `Stale(max_age_s)`: the result may be this old. `Leased()`: a leader with a lease answers without a round
             trip.
-        Raises OutOfRange, RangeTooLarge (over 8 MiB), Compacted, DecodeFailed, Unavailable, NodeStopped.
+        Raises OutOfRange or Compacted if the committed log lacks the range, RangeTooLarge if it exceeds 8 MiB,
+        DecodeFailed for an entry of another type, Unavailable at the timeout, and NodeStopped after a stop.
         """
         return asked(lambda respond: self._read(IndexRange(start_index, end_index), read, timeout_s, respond))
 
@@ -247,7 +250,7 @@ class LogApi(Lifecycle, Generic[T]):
 
     @must_be_awaited()
     async def read_index(self, *, timeout_s: float | None = None) -> LogIndex:
-        """A commit index that includes everything acknowledged before this call (ReadIndex, thesis 6.4)."""
+        """Return a commit index that includes everything acknowledged before this call (ReadIndex, thesis 6.4)."""
         return await self._backend().read_index(timeout_s)
 
     # -- leadership
@@ -257,8 +260,8 @@ class LogApi(Lifecycle, Generic[T]):
     ) -> asyncio.Future[NodeId]:
         """Transfer leadership to `target`, or by default to the most up-to-date voter. Returns the new leader's ID.
 
-        Requests wait meanwhile, for a few round trips (thesis 3.10). Raises TransferFailed, Unavailable, Overloaded,
-        NodeStopped.
+        Requests wait meanwhile, for a few round trips (thesis 3.10). Raises TransferFailed if the target does not take
+        over, Unavailable or Overloaded if the request cannot be served now, and NodeStopped after a stop.
         """
         try:
             return self._backend().transfer(target, timeout_s)

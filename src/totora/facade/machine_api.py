@@ -280,8 +280,9 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         """Query the state machine. The read is linearizable: it sees everything acknowledged before this call (thesis 6.4).
 
         read: `Stale(max_age_s)`: the result may be this old. `Leased()`: a leader with a lease answers without a round trip.
-        Raises QueryFailed if the state machine raised an error, NotYet if it had no answer in time, ConfigurationError without a
-        state machine, Overloaded, Unavailable, NodeStopped.
+        Raises QueryFailed if the state machine raised an error, NotYet if it had no answer in time, ConfigurationError
+        without a state machine, Overloaded or Unavailable if the query cannot be served now, and NodeStopped after a
+        stop.
         """
         return asked(partial(self._ask, query, read, timeout_s), self._settle)
 
@@ -346,7 +347,8 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             if key is not None:
                 payload = self._encode_with_key(command, payload, key)
         except VersionTooNew as error:
-            # Nothing was sent. Later commands wait for the version too, so that they keep their order.
+            # Nothing was sent, so ask the cluster whether it supports this command by now. Later commands wait for that
+            # answer too, so that they keep their order.
             version: asyncio.Future[object] = new_future()
             backend.ask_version(timeout_s, version.set_result)
             send_later = partial(self._send_if_known, error, copied(command), key, respond, version)
@@ -519,7 +521,7 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         return _unwrapped(self._outcome_of(command, outcome, index))
 
     def _outcome_of(self, command: T, outcome: object, index: int) -> object:
-        """The result of one command, decoded, or an error to be raised."""
+        """Decode the outcome of one command. Return its result, or the error to raise."""
         if type(outcome) is RecordedFailure:
             return outcome.at(index)
         if type(outcome) is TypedResult:

@@ -43,7 +43,9 @@ class CallerObjects(Protocol):
         """Stop reporting uses of the objects' state, which `guard_state` has begun."""
 
     def kept_result(self, command: str, outcome: KeptOutcome) -> msgspec.Raw | OutcomeUnknown:
-        """The result that was stored for an idempotency key, converted to the present result type of the command."""
+        """Return the result that was stored for an idempotency key, converted to the present result type of the
+        command.
+        """
         ...
 
 
@@ -56,7 +58,7 @@ class CallerSide(Protocol):
     renewal: str
 
     def combine(self, objects: Iterable[Listed]) -> Described:
-        """The state machine that consists of these objects. Raises ConfigurationError."""
+        """Combine these replicated objects into one state machine. Raises ConfigurationError if they are invalid."""
         ...
 
     def for_caller(self, machine: Described) -> CallerObjects:

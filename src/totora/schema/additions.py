@@ -29,7 +29,7 @@ LEASES: Final = "leases"
 
 
 def parts_of_queue(name: str) -> list[str]:
-    """The names of the objects that a queue consists of."""
+    """Return the names of the objects that a queue consists of."""
     return [name + end for end in ("", ".dead_letters", ".claims", ".(delays)", ".(endings)", ".(set aside)")]
 
 
@@ -82,7 +82,9 @@ def _new_fields_with_defaults(pair: RecordPair) -> list[Field]:
 
 
 def with_added_fields(base: Schema, extended: Schema) -> Schema:
-    """A stored type with the fields that another adds, but without its other changes, such as new members of enums."""
+    """Return the type `base` with the fields that `extended` adds, but without its other changes, such as new enum
+    members.
+    """
     pairs = list(_extended_records(base, extended, is_stored=True))
     indexes = [pair.former_index for pair in pairs]
     added: dict[int, list[Field]] = {}

@@ -23,10 +23,10 @@ from weakref import ref
 R = TypeVar("R")
 
 RESULTS_MAX: Final = 2_048
-"""The maximum number of results of one analysis. Beyond it they are all dropped."""
+"""The maximum number of cached results for one function with `@once_per_type`. Beyond it, they are all dropped."""
 
 _Parts: TypeAlias = tuple[ref[Any], ...]
-"""The objects whose `id` is in a key. Once one of them is collected, a new object may get its `id`."""
+"""Weak references to the objects whose `id` is in a cache key. Once one is collected, a new object may get its `id`."""
 
 
 class _Cache:
@@ -45,7 +45,7 @@ _CACHE: Final = _Cache()
 
 
 def once_per_type(analyse: Callable[[Any], R]) -> Callable[[Any], R]:
-    """Keep the results of a function of one annotation. Errors are not kept.
+    """Decorate a function of one type annotation, so that its results are cached. Errors are not cached.
 
     A result must be immutable, because callers share it, and must not refer to a class of the user.
     """
@@ -75,7 +75,7 @@ def once_per_type(analyse: Callable[[Any], R]) -> Callable[[Any], R]:
 
 
 def mark_provisional() -> None:
-    """Keep no result of the analyses that are running now, because a later one may find something else.
+    """Keep the type analyses that are running now from being cached, because a later one may find something else.
 
     Call this where an analysis goes on after an error in an annotation: an unknown name may be defined later.
     """
@@ -83,7 +83,7 @@ def mark_provisional() -> None:
 
 
 def forget_analyses() -> None:
-    """Drop all results, because a class or an analysis has changed."""
+    """Drop all cached results of type analyses, because a class or an analysis has changed."""
     mark_provisional()
     for table in _CACHE.tables:
         table.clear()

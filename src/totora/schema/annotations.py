@@ -44,7 +44,7 @@ class Member(NamedTuple):
 
 
 def members_of(hint: Any, *, is_limited: bool = False) -> Iterator[Member]:
-    """The alternatives of an annotation, without the aliases and qualifiers around them."""
+    """Yield the alternatives of an annotation, without the aliases and qualifiers around them."""
     kind, inner = get_origin(hint) or hint, get_args(hint)
     if kind is Annotated:
         limits = (getattr(each, name) for each in inner if isinstance(each, msgspec.Meta) for name in _LIMITS)
@@ -71,7 +71,10 @@ def _is_read_only(kind: Any) -> bool:
 
 
 def field_hints(record: Any) -> dict[str, Any]:
-    """The annotations of a record class with its type arguments. Empty if they are invalid, which msgspec reports."""
+    """Return the annotations of a record class, with its type arguments filled in.
+
+    The result is empty if they are invalid, which msgspec reports later.
+    """
     kind = get_origin(record) or record
     try:
         if is_model(kind):

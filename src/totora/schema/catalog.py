@@ -21,10 +21,14 @@ VALUE_TYPES_MAX: Final = 64
 """The number of value types that are remembered for one object: the first, and the latest ones."""
 
 DECODING_CODES_MAX: Final = 32
-"""The number of checksums that `Catalog.decoding` remembers for one name: the latest ones."""
+"""For each stored value type, a data directory remembers this many of the latest checksums of the code that decodes
+it.
+"""
 
 RELEASES_MAX: Final = 8
-"""The number of versions in `Catalog.releases`: the one in force, and the latest ones."""
+"""The most program versions whose types a data directory remembers (`Catalog.releases`): the active one, and the
+latest.
+"""
 
 VALUES: Final = ""
 """The key that stands for the values of a dictionary, set or queue where the name of an attribute is expected."""
@@ -287,7 +291,10 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @staticmethod
     def decode(data: bytes) -> Catalog | None:
-        """Decode a catalog, or return None for the empty data of earlier releases. Raises ConfigurationError."""
+        """Decode a catalog, or return None for the empty data of earlier releases.
+
+        Raises ConfigurationError if the data is invalid.
+        """
         if not data:
             return None
         try:

@@ -83,7 +83,9 @@ class Difference(Exception):
 
 
 def difference(former: Schema, now: Schema) -> Difference | None:
-    """The first difference between two types of entries, or None if their values have the same encoding and meaning."""
+    """Return the first difference between two types of entries, or None if their values have the same encoding and
+    meaning.
+    """
     return SchemaComparison(former, now, Use.ENTRIES).conflict
 
 
@@ -229,7 +231,7 @@ class SchemaComparison:
         return len(labels) == len(added)
 
     def _successor(self, former: Kind, members: tuple[Kind, ...]) -> Kind | None:
-        """The member of a union that decodes the values of a former type."""
+        """Return the member of a union that decodes the values of a former type."""
         wanted = _category(self._former, former)
         alike = [new for new in members if _category(self._now, new) == wanted]
         if alike and isinstance(former, Compound):
@@ -489,8 +491,8 @@ class SchemaComparison:
         choices = " or ".join(f"@evolved({remedy})" for remedy in remedies)
         remedy = f"write {choices} above {now.label}" if choices else None
         found = Difference(_joined(path, field), "was removed", remedy, *missing[:1])
-        # The data is not dropped if there is a new field without `added=`, which may be this field under another name,
-        # whatever its type.
+        # Refuse to drop a removed field's data if there is a new field without `added=`, which may be the same field
+        # under another name, whatever its type.
         if self._use is not Use.STATE or unmarked:
             raise found
         self.dropped.setdefault(former, {})[field.name] = found
@@ -521,7 +523,7 @@ class SchemaComparison:
 
 
 def _lost_constants(former: Compound, now: Compound, path: str) -> Iterator[tuple[Constant, Difference]]:
-    """The members of an enum that were removed, or whose number has another name now."""
+    """Yield the members of an enum that were removed, or whose number has another name now."""
     names = {each.name for each in now.constants}
     kept = {each.value for each in former.constants if each.name in names}
     successors = {each.value: each.name for each in now.constants}

@@ -42,7 +42,8 @@ def _is_flat(info: mi.StructType) -> bool:
 
 
 def is_plain_data(hint: Any) -> bool:
-    """Whether a value that equals its decoded copy has kept its classes.
+    """Whether this type has no records, enums or tuples, so that a value which equals its decoded copy has kept its
+    classes.
 
     Tuples and enums of different classes can be equal.
     """
@@ -87,7 +88,7 @@ def _loses_meaning(sent: type, decoded: type) -> bool:
 
 
 def _pairs(one: Any, other: Any) -> Iterable[tuple[Any, Any]]:
-    """The parts of a value, each with its decoded copy."""
+    """Return the parts of a value, each with its decoded copy."""
     if type(one) is type(other) and isinstance(one, Struct):
         return zip(astuple(one), astuple(other), strict=True)
     if isinstance(one, _COLLECTIONS) and isinstance(other, list | tuple):

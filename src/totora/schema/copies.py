@@ -150,7 +150,7 @@ def _copy_of_subclass(value: Any) -> Any:
 
 
 def with_fields(value: Any, convert: Callable[[Any], Any], assign: SetField = set_field) -> Any:
-    """A copy of a record with converted fields. Any other value is returned as it is."""
+    """Return a copy of a record with converted fields. Any other value is returned as it is."""
     names = fields_of(type(value))
     if not names or (duplicate := copy(value)) is value:
         return value

@@ -93,7 +93,7 @@ def facts_of(schema: Schema, place: tuple[str, ...]) -> Iterator[Fact]:
 
 
 def _members(kind: Kind, version: int, place: tuple[str, ...]) -> Iterator[Fact]:
-    """The members of enums that this version adds."""
+    """Yield the members of enums that this version adds."""
     if isinstance(kind, Compound):
         added = (each for each in kind.constants if each.since == version)
         yield from (Fact(version, (place, each.name, each.value)) for each in added)

@@ -28,7 +28,7 @@ _is_model: Final = lru_cache(maxsize=1_024)(is_model)
 
 
 def decoder_of(hint: Any) -> Callable[[Any], Any]:
-    """The function that decodes values of a type. Raises what the decoders of msgspec raise."""
+    """Return the function that decodes values of a type. Raises what the decoders of msgspec raise."""
     return msgspec.msgpack.Decoder(with_unions(hint), dec_hook=_custom).decode
 
 
@@ -145,7 +145,7 @@ def _mark(model: Any) -> Any:
 
 @lru_cache(maxsize=1_024)
 def _untyped_fields(model: Any) -> dict[str, Callable[[bytes], Any]]:
-    """The decoder of each field whose annotation contains `Any`."""
+    """Return the decoder of each field whose annotation contains `Any`."""
     if problem := model_problem(model):
         raise TypeError(problem)
     hints = model_hints(model).items()
@@ -163,7 +163,7 @@ def _custom(kind: Any, data: Any, hook: _Hook | None = None) -> Any:
 
     hook: decodes such types inside it. By default, this function does.
 
-    Without a hook, each level of a value needs only two frames of Python. More would exceed the stack before
+    With that default, each level of a value needs only two frames of Python. More would exceed the stack before
     `DEPTH_MAX`.
     """
     if isinstance(kind, ModelUnion):
@@ -219,7 +219,7 @@ def _fields_decoder(model: Any, hook: _Hook) -> tuple[msgspec.msgpack.Decoder[An
 
 
 def _default(model: Any, name: str) -> Any:
-    """The value of a field that was added after the model was encoded. It must be the same on all replicas."""
+    """Return the value of a field that was added after the model was encoded. It must be the same on all replicas."""
     field = model.model_fields[name]
     if field.is_required() or not is_constant(field.default_factory or msgspec.NODEFAULT):
         raise ValueError(f"Object missing required field `{name}`")

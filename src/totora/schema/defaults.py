@@ -41,7 +41,10 @@ def encode_default(value: object) -> bytes:
 
 
 def is_constant(factory: Any) -> bool:
-    """Whether a factory always returns the same value. Others are never called, because they may have side effects."""
+    """Whether a default factory is known to always return the same value.
+
+    The factory is not called to find out, because it may have side effects.
+    """
     if factory is msgspec.NODEFAULT or getattr(factory, "__origin__", factory) in _EMPTY:
         return True
     # A function counts as constant if it uses no names or variables, as in `lambda: ["read"]`.
@@ -68,7 +71,7 @@ def are_equal(one: bytes | None, other: bytes | None) -> bool:
 
 
 def format_default(default: bytes | None) -> str:
-    """A default as text, for messages."""
+    """Return a default as text, for messages."""
     if default is None:
         return "unset"
     return repr(msgspec.msgpack.decode(default)) if default else "computed"

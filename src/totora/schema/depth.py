@@ -91,7 +91,7 @@ def _has_only_floats(container: bytes) -> bool:
 
 
 def _items_of(container: bytes) -> list[msgspec.Raw] | None:
-    """The items of an array, or the keys and values of a map, or None if msgspec cannot read them."""
+    """Return the items of an array, or the keys and values of a map, or None if msgspec cannot read them."""
     try:
         if container[0] in _MAPS:
             count, start = _header(container, 0)
@@ -102,7 +102,7 @@ def _items_of(container: bytes) -> list[msgspec.Raw] | None:
 
 
 def _header(data: bytes, position: int) -> tuple[int, int]:
-    """The number of items of the array or map at this position, and the position of the first one.
+    """Return the number of items of the array or map at this position, and the position of the first one.
 
     Keys count as items.
     """
@@ -138,7 +138,7 @@ def _scan(data: bytes, depth_max: int) -> bool:
 
 
 def array_head(count: int) -> bytes:
-    """The shortest header of an array in MessagePack."""
+    """Return the shortest header of an array in MessagePack."""
     if count < 16:
         return bytes([0x90 + count])
     return b"\xdc" + count.to_bytes(2) if count < 1 << 16 else b"\xdd" + count.to_bytes(4)

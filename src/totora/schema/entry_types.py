@@ -79,7 +79,9 @@ class CommandDigests(msgspec.Struct, frozen=True, array_like=True):
     migrations: MigrationDigests | None = None
 
     def at(self, version: int) -> bytes:
-        """The digest of the commands while this version is in force, or empty if it is not among the recent ones."""
+        """Return the digest of the commands while this version is in force, or empty if it is not among the recent
+        ones.
+        """
         for position, since in enumerate(self.versions):
             if since <= version:
                 return self.recent[position * RECENT_BYTES : (position + 1) * RECENT_BYTES]
@@ -230,7 +232,9 @@ class EntryTypes:
         return {name: form for name, form in self.values.items() if self._added.get(name, 1) <= version}
 
     def first_difference(self, other: CommandDigests, first: int, last: int) -> int:
-        """The earliest of these versions in which another program has other commands or kinds of values, or 0."""
+        """Return the earliest version from `first` to `last` in which another program has other commands or kinds of
+        values, or 0.
+        """
         own = self.summary
         if own is None:
             return 0
@@ -270,7 +274,7 @@ class EntryTypes:
             decide about those.
         """
         version = 0 if is_undecided(version) else version
-        # Before the log is read, its version is at most that of the former program.
+        # If the log has not been read yet, check the former program's version, because the active one cannot be higher.
         latest = version or (former.version if former is not None else 0)
         if latest:
             self.require_executable(source, latest)
@@ -280,7 +284,8 @@ class EntryTypes:
         if may_add:
             former, now = shared_parts(former, now, program_of(version) or 1)
         for found in Upgrade(former, now, version).conflicts():
-            # Without a state machine there are no versions, so nothing holds back an entry in the new form.
+            # The message tells the user to upgrade readers first, because a log without a state machine has no versions
+            # that would hold back an entry in the new form.
             order = f"; {READERS_FIRST}" if found.missing and not now.version else ""
             why = f"{source} holds entries of another type: {found.text}{order}"
             raise with_reason(ConfigurationError(why), Reason.OTHER_STORED_TYPE)
@@ -356,13 +361,13 @@ class EntryTypes:
         return bool(self.objects) and shared < known
 
     def describe_objects(self) -> str:
-        """The names of the objects that the user has listed, shortened for the message that refuses a client."""
+        """Return the names of the objects that the user has listed, shortened for the message that refuses a client."""
         parts = {part for queue in queues_in(self.catalog) for part in parts_of_queue(queue)[1:]}
         owners = {name.rpartition(".")[0] for name in self._first_of_objects}
         return _one_line(", ".join(sorted(owners - parts - {LEASES})))
 
     def version_for(self, client: CommandDigests) -> int:
-        """The version that added the last of the objects that a client declares without `Since`."""
+        """Return the version that added the last of the objects that a client declares without `Since`."""
         return max((command.since for command in self._of_objects_in(client).values()), default=1)
 
     @cached_property
@@ -386,7 +391,9 @@ class EntryTypes:
         return {name: command for name, command in commands.items() if name.rpartition(".")[0] in objects}
 
     def name_in(self, plain: object) -> str | None:
-        """The name of the command in an entry, which is given as lists and dictionaries, or None if it has no name."""
+        """Return the name of the command in an entry, which is given as lists and dictionaries, or None if it has no
+        name.
+        """
         if isinstance(plain, list):
             return str(plain[0]) if plain else None
         roots = (command.schema.root for command in self.commands.values())
@@ -476,7 +483,7 @@ def commands_of(first: Schema | None, later: Mapping[type, int], name: str) -> d
 
 
 def plain_types(kind: type[str] | type[bytes]) -> EntryTypes:
-    """The types for entries that are str or bytes, which are not encoded as MessagePack."""
+    """Return the types for entries that are str or bytes, which are not encoded as MessagePack."""
     fingerprint = hashlib.sha256(f"raw {kind.__name__}".encode()).digest()[:16]
     return EntryTypes(fingerprint, {"": Command(Schema(f"plain {kind.__name__}"))})
 

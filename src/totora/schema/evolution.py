@@ -70,7 +70,7 @@ def evolved(
 
 
 def require_version(version: object, name: str) -> None:
-    """Check that a declared version is an integer from 2 to `PROGRAM_VERSION_MAX`. Raises ConfigurationError."""
+    """Raise ConfigurationError unless a declared version is an integer from 2 to `PROGRAM_VERSION_MAX`."""
     if type(version) is not int or not 2 <= version <= PROGRAM_VERSION_MAX:
         raise ConfigurationError(
             f"the version of {name} must be an integer from 2 to {PROGRAM_VERSION_MAX:,}, not {version!r}"
@@ -78,13 +78,13 @@ def require_version(version: object, name: str) -> None:
 
 
 def own_evolution(kind: type) -> Evolution:
-    """The changes that `evolved` declares on this class itself."""
+    """Return the changes that `evolved` declares on this class itself."""
     found: Evolution = vars(kind).get(_ATTRIBUTE, Evolution())
     return found
 
 
 def evolution_of(kind: type) -> Evolution:
-    """The declared changes of a class and its bases."""
+    """Return the declared changes of a class and its bases."""
     found: list[Evolution] = [
         vars(base)[_ATTRIBUTE] for base in kind.__mro__[::-1] if _ATTRIBUTE in vars(base)
     ]

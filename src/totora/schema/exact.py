@@ -84,7 +84,10 @@ _KEYS: Final = (mi.StrType, mi.IntType, mi.UUIDType, mi.DateType, mi.EnumType, m
 _ATTRIBUTES: Final = "True", "value.name{}"
 _ITEMS: Final = "len(value) == count", "value[key{}]"
 _MODEL: Final = "(fields := value.__dict__) is not None", "fields[key{}]"
-"""Pairs of source text for `_parts`: the first condition of a test, and the expression that reads a field or item."""
+"""Source templates for the generated checks of records and tuples (`_parts`).
+
+Each pair has the first condition of a check, and the expression that reads a field or item.
+"""
 
 _HOOKS: Final = re.compile("__(new|post_init|attrs_attrs|setstate|getattribute|getattr|class)__")
 _compile: Final = lru_cache(maxsize=1_024)(compile)
@@ -185,7 +188,7 @@ def _each(measured: _Measured, classes: _Classes) -> Test:
         for item in items:
             if (test := classes[kind := type(item)]) is None:
                 size_bytes += 1 + len(item) if kind in measured else 1
-            # The limit ends the walk early if lists repeat each other many times.
+            # The size limit ends this check early for a value that refers to the same lists many times.
             elif size_bytes <= ENCODED_BYTES_MAX and (item_bytes := test(item)):
                 size_bytes += item_bytes
             else:

@@ -107,7 +107,7 @@ def has_text(hint: Any) -> bool:
 
 
 def as_text(value: Any) -> Any:
-    """A value with text in place of URLs and secrets, also inside collections."""
+    """Return a value with text in place of URLs and secrets, also inside collections."""
     kind: Any = type(value)
     if kind in (list, tuple, set, frozenset):
         return kind(map(as_text, value))

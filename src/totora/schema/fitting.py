@@ -56,7 +56,9 @@ class Unfit(Exception):
 
 
 class Fitting:
-    """Converts values from the stored form of `source` to that of `target`. Raises Unfit.
+    """Converts encoded values from the schema `source` to the schema `target`.
+
+    A conversion raises Unfit if the target cannot read the value without a loss.
 
     A field that the target lacks is left out if it has its default. A default that the source leaves out is written,
     because other programs may have another one. Whatever is not of the source type stays as it is.
@@ -74,7 +76,10 @@ class Fitting:
         return self._fit(self._source.kind, self._target.kind, data)
 
     def convert(self, source: Kind, target: Kind, data: bytes) -> bytes:
-        """Convert an encoded value from `source`, a type within the source schema, to `target`. Raises Unfit."""
+        """Convert an encoded value from `source`, a type within the source schema, to `target`.
+
+        Raises Unfit if the target cannot read the value without a loss.
+        """
         return self._fit(source, target, data)
 
     def keeps(self, source: Kind, target: Kind, data: bytes) -> bool:
@@ -291,7 +296,10 @@ def is_read_alike(schema: Schema, kind: Kind, one: bytes, other: bytes) -> bool:
 
 
 def _parts_read(schema: Schema, member: Record | Compound, data: bytes) -> list[bytes]:
-    """The items of a collection, or the fields of a record. A missing field without a constant default is empty."""
+    """Return the items of a collection, or the fields of a record.
+
+    A missing field without a constant default is empty.
+    """
     if isinstance(member, Compound):
         return list(map(bytes, keys_and_values(data) if data[0] in MAPS else _ITEMS(data)))
     names, start = (each.name for each in member.fields), int(member.tag is not None)
@@ -320,7 +328,7 @@ def without_ignored(schema: Schema, version: int, *, drops_fields: bool = False)
 
 
 def shared_part(former: Schema, now: Schema) -> Schema:
-    """The former type without the fields that the new one lacks, so that a `Fitting` leaves them as they are."""
+    """Return the former type without the fields that the new one lacks, so that a `Fitting` leaves them as they are."""
     dropped = SchemaComparison(former, now, Use.STATE).dropped
     records = (
         replace(
@@ -332,7 +340,7 @@ def shared_part(former: Schema, now: Schema) -> Schema:
 
 
 def without_removed(former: Schema, now: Schema, kept: Container[str] = ()) -> Schema:
-    """The former type without the fields that the new one declares as removed, except for those in `kept`."""
+    """Return the former type without the fields that the new one declares as removed, except for those in `kept`."""
     dropped = SchemaComparison(former, now, Use.STATE).dropped
     records = (
         replace(
@@ -380,7 +388,7 @@ def _unpaired(other: Record, pairs: list[tuple[Field, Field | None]]) -> list[Fi
 
 
 def member_for(schema: Schema, kind: Kind, data: bytes) -> Record | Compound | None:
-    """The member of a union that reads this array or map."""
+    """Return the member of a union that reads this array or map."""
     is_map = data[0] in MAPS
     for member in members_of(kind):
         if isinstance(member, int):

@@ -16,7 +16,9 @@ VARIABLE: Final = "type variable"
 
 
 def arguments(hint: Any, owner: type) -> Mapping[Any, Any]:
-    """The types that a class, which may have type arguments, uses for the type variables of its base class `owner`."""
+    """Return the types that a class, which may have type arguments, uses for the type variables of its base class
+    `owner`.
+    """
     kind = get_origin(hint) or hint
     scopes = {kind: dict(zip(getattr(kind, "__parameters__", ()), get_args(hint), strict=False))}
     for derived in kind.__mro__:

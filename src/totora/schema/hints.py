@@ -14,7 +14,10 @@ from .type_info import format_type, model_problem, types_in
 
 
 def resolved(owner: Any, name: str) -> dict[str, Any]:
-    """The annotations of a class or function as types. Raises ConfigurationError if a name in them is unknown."""
+    """Return the annotations of a class or function as types.
+
+    Raises ConfigurationError if a name in them is unknown.
+    """
     try:
         return get_type_hints(owner, include_extras=True)
     except NameError as error:
@@ -22,7 +25,7 @@ def resolved(owner: Any, name: str) -> dict[str, Any]:
 
 
 def unresolved(name: str, error: NameError) -> ConfigurationError:
-    """The error for an annotation that contains an unknown name."""
+    """Return the error for an annotation that contains an unknown name."""
     return ConfigurationError(
         f"an annotation of {name} cannot be resolved: {error}; import it at run time, and define it in the module"
     )
@@ -32,7 +35,7 @@ _PLAIN: Final = (int, str, float, bool, bytes, list, dict, NoneType)
 
 
 def unsupported(hint: Any) -> list[type]:
-    """The types in an annotation whose values msgspec cannot encode.
+    """Return the types in an annotation whose values msgspec cannot encode.
 
     Protocols such as `Iterable` are allowed, because lists have them too.
     """
@@ -40,7 +43,7 @@ def unsupported(hint: Any) -> list[type]:
 
 
 def custom_types(hint: Any) -> list[type]:
-    """The types in an annotation that msgspec does not know.
+    """Return the types in an annotation that msgspec does not know.
 
     It accepts any class as a type, and fails only when it encodes or decodes a value. An invalid annotation, which
     msgspec refuses itself, contains none.

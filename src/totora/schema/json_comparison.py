@@ -38,7 +38,9 @@ class _Part(NamedTuple):
 
 
 def require_same(place: Place, given: Any, written: Any) -> None:
-    """Check that the given JSON data means the same as that of its decoded value. Raises ValueError or Invalid."""
+    """Raise ValueError or Invalid unless the given JSON data means the same as `written`, the JSON of its decoded
+    value.
+    """
     if given == written:
         return
     for part in _parts(place, given, written):
@@ -185,7 +187,7 @@ def _canonical_scalar(place: Place, data: Any) -> Hashable:
 
 
 def _left_out(place: Place, data: Any) -> Iterator[tuple[Record, str]]:
-    """The fields that any record within the data lacks."""
+    """Yield the fields that any record within the data lacks."""
     if (record := place.record_of(data)) is not None:
         fields = record.by_name(data)
         for name, inner in record.places.items():

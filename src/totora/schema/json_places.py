@@ -72,7 +72,7 @@ def within(step: str, error: ValueError | Invalid) -> Invalid:
 
 
 def members_of(info: mi.Type) -> Iterator[mi.Type]:
-    """The members of a union without their annotations. Any other type is its only member."""
+    """Yield the members of a union without their annotations. Any other type is its only member."""
     if isinstance(info, mi.Metadata | mi.UnionType):
         for inner in info.types if isinstance(info, mi.UnionType) else (info.type,):
             yield from members_of(inner)
@@ -86,7 +86,7 @@ def is_array(info: mi.Type) -> bool:
 
 
 def in_order_of_definition(info: RecordInfo) -> list[mi.Field]:
-    """The fields of a record. msgspec lists those with a default last."""
+    """Return the fields of a record in the order of their definition. msgspec lists those with a default last."""
     order = {name: position for position, name in enumerate(fields_of(class_of(info)))}
     return sorted(info.fields, key=lambda field: order.get(field.name, 0))
 
@@ -245,7 +245,10 @@ class Place:
     # -- reading
 
     def read(self, data: Any) -> Any:
-        """Reshape JSON data so that its MessagePack encoding is that of the value. Raises ValueError or Invalid."""
+        """Reshape JSON data so that its MessagePack encoding is that of the value.
+
+        Raises ValueError or Invalid if the data cannot stand for such a value.
+        """
         kind: type = type(data)
         if kind is str:
             if self._has_bytes:
@@ -343,7 +346,7 @@ def _order(item: Any) -> tuple[int, Any]:
 
 
 def _tagged(records: list[Record], tag: Any) -> Record:
-    """The member of a union that has this tag."""
+    """Return the member of a union that has this tag."""
     for record in records:
         if len(records) == 1 or (type(tag) is type(record.tag) and tag == record.tag):
             return record

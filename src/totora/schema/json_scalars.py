@@ -64,7 +64,7 @@ _DECODE: Final = json.JSONDecoder(object_pairs_hook=_without_repetition, parse_f
 def parse(text: str) -> Any:
     """Parse JSON.
 
-    A number with a fraction keeps its digits, as a Decimal. Raises ValueError, also for a repeated key.
+    A number with a fraction keeps its digits, as a Decimal. Raises ValueError for invalid JSON or a repeated key.
     """
     try:
         return _DECODE(text)
@@ -123,7 +123,7 @@ def write_untyped(value: Any) -> Any:
 def read_marked(mark: str, data: Any) -> Any:
     """Decode a JSON object that stands for a value which JSON lacks, such as `{"$float": "NaN"}`.
 
-    `mark` is the object's only key, and `data` is its value. Raises ValueError.
+    `mark` is the object's only key, and `data` is its value. Raises ValueError if they do not fit together.
     """
     with suppress(ValueError):
         match mark, data:
@@ -141,12 +141,15 @@ def read_marked(mark: str, data: Any) -> Any:
 
 
 def read_time(text: str) -> datetime:
-    """Parse a datetime. If it has an offset, it will be stored in UTC. Raises ValueError."""
+    """Parse a datetime. If it has an offset, it will be stored in UTC. Raises ValueError for an invalid text."""
     return msgspec.convert(text, datetime)
 
 
 def read_number(number: int | Decimal, kinds: Container[type[mi.Type]]) -> int | float | str:
-    """Convert a number with a fraction, or an integer of over 64 bits, to one of these types. Raises ValueError."""
+    """Convert a number with a fraction, or an integer of over 64 bits, to one of these types.
+
+    Raises ValueError if it is out of range.
+    """
     if mi.FloatType not in kinds:
         if mi.DecimalType in kinds:
             return str(number)

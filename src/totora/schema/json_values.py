@@ -42,7 +42,7 @@ class JsonForm:
         self._is_compared_exactly: Final = not any(map(_is_compared_differently, walk(self._info)))
 
     def to_json(self, value: Any) -> Any:
-        """The value as dictionaries, lists and scalars that JSON can represent. Sets are sorted."""
+        """Return the value as dictionaries, lists and scalars that JSON can represent. Sets are sorted."""
         return self._exact.write(value)
 
     def shown(self, value: Any) -> Any:
@@ -50,7 +50,8 @@ class JsonForm:
         return self._shown.write(value)
 
     def compared(self, value: Any, exact: Any = UNSET) -> bytes:
-        """Bytes that are equal if two values have the same data, in every process and for every order of sets and keys.
+        """Return bytes that are equal if two values have the same data, in every process and for every order of sets
+        and keys.
 
         exact: the result of `to_json`, if the caller has it.
         """
@@ -59,15 +60,23 @@ class JsonForm:
         )
 
     def digest(self, value: Any, exact: Any = UNSET) -> str:
-        """Return a short hash of a value's data. It stays the same when a later version of the program adds a field."""
+        """Return a short hash of a value's data.
+
+        A field that is declared with `added=` does not change the hash while it has its default.
+        """
         return _hashed(self.compared(value, exact))
 
     def digest_of_json(self, data: Any) -> str:
-        """The digest of the value for which `to_json` gave this data. Decoding the data might give another value."""
+        """Return the digest of the value for which `to_json` gave this data.
+
+        Decoding the data might give another value.
+        """
         return _hashed(SORTED(_checked(self._compared.rewrite, data)))
 
     def from_json(self, data: Any, *, validate: bool = False) -> Any:
-        """Decode a value from the result of `to_json` or `json_scalars.parse`. Raises ValueError with the path.
+        """Decode a value from the result of `to_json` or `json_scalars.parse`.
+
+        Raises ValueError, with the path of the wrong part, if the data is no value of the type.
 
         validate: refuse pydantic models that their validators refuse or change. Stored models have passed them before.
         """

@@ -30,7 +30,9 @@ class LossCheck:
         self._variable = next(iter(variables), None)
 
     def __call__(self, value: Any, path: str = "") -> None:
-        """Check a value. Raises ValueError, with the place in the value and the remedy."""
+        """Raise ValueError, with the place in the value and the remedy, if encoding and decoding would lose a part of
+        it.
+        """
         if type(value) in _PLAIN:
             return
         if isinstance(value, dict):
@@ -71,7 +73,7 @@ def _quoted(path: str) -> str:
 
 
 def check_zone(value: Any, path: str) -> None:
-    """Check the time zone of a datetime or a time.
+    """Raise ValueError if a datetime or a time would lose its time zone when it is encoded.
 
     A zone counts as UTC only if its offset is always 0, unlike London's.
     """

@@ -94,7 +94,9 @@ ALL_VERSIONS: Final = InForce()
 
 
 class Matching(Fitting):
-    """Converts values from the stored form of the writer to that of the reader. Raises Mismatch.
+    """Converts encoded values from the types of the release that writes them to those of the release that reads them.
+
+    A conversion raises Mismatch if the reader would ignore or misread a part of the value.
 
     Its attributes follow from the types alone, so they are known for a result before its call has any effect.
 
@@ -346,7 +348,7 @@ def _only_one_has(record: Record, field: Field) -> str:
 
 
 def _scalars(kind: Compound) -> set[str]:
-    """The type itself, or for an enum or a literal the types of its values."""
+    """Return the type itself, or for an enum or a literal the types of its values."""
     values = map(msgspec.json.decode, kind.values)
     return {"None" if each is None else type(each).__name__ for each in values} or {kind.kind}
 

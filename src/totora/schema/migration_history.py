@@ -26,7 +26,7 @@ from msgspec.structs import replace
 from ..types import Number
 
 GROUPS_MAX: Final = 16
-"""The maximum number of `MigrationDigests.groups` in a handshake."""
+"""The most checksums for groups of migrations (`MigrationDigests.groups`) that a handshake can contain."""
 
 _CHECKSUM_BYTES: Final = 4
 
@@ -80,7 +80,8 @@ class Migration(msgspec.Struct, frozen=True, array_like=True):
 
 
 class MigrationGroup(msgspec.Struct, frozen=True, array_like=True):
-    """The migrations that have this `version` and `removed`.
+    """A checksum, for a handshake, of the migrations that run in `version`, and whose objects are removed in version
+    `removed`.
 
     total: the sum of their checksums.
     """
@@ -113,7 +114,8 @@ class MigrationDigests(msgspec.Struct, frozen=True, array_like=True):
 def digests_of(migrations: Sequence[Migration], baseline: int, bytes_max: int) -> MigrationDigests | None:
     """Summarize migrations for a handshake in as much detail as fits into `bytes_max`. Returns None if nothing fits."""
     later = [each for each in migrations if each.version > baseline]
-    # Whether the migrations of a removed object count depends on the version in force, and `kept` has no versions.
+    # The migrations of removed objects are left out. Whether they count depends on the active version, and these
+    # checksums are sent without versions.
     kept = [each for each in migrations if each.version <= baseline and not each.removed]
     kept.sort(key=lambda each: each.version, reverse=True)
     checksums = b"".join(each.checksum.to_bytes(_CHECKSUM_BYTES) for each in kept)
@@ -189,7 +191,7 @@ class MigrationHistory(msgspec.Struct, frozen=True):
         has_gap = self.complete_after > 1
         return self.complete_after if is_earlier and has_gap else 0
 
-    # -- a release whose names are known
+    # -- comparing with a release whose migrations are known by name
 
     def skipped(
         self, migrations: Iterable[Migration], release: VersionRange, in_force: int
@@ -227,7 +229,7 @@ class MigrationHistory(msgspec.Struct, frozen=True):
             if each.version > in_force and earlier is not None and earlier.number != each.number:
                 yield each, earlier
 
-    # -- the release of a peer
+    # -- comparing with a peer's release, of which only checksums are known
 
     def agrees_with(self, digests: MigrationDigests, version: int, in_force: int) -> bool:
         """Whether a peer's release has exactly the migrations that have run, as far as its digests tell.

@@ -57,7 +57,7 @@ def _may_be_map(info: mi.Type) -> bool:
 
 
 def _tagged(models: list[Any]) -> tuple[str, dict[Any, Any]]:
-    """The first field in alphabetical order that distinguishes these models, and the model for each value."""
+    """Return the first field in alphabetical order that distinguishes these models, and the model for each value."""
     for name in sorted(models[0].model_fields):
         by_tag = {_tag(model, name): model for model in models}
         if None not in by_tag and len(by_tag) == len(models):

@@ -94,7 +94,7 @@ def _has_unset_default(value: Any, name: str) -> bool:
 
 
 def _validated(model: Any, inputs: dict[str, Any], as_dictionaries: bool) -> Any:
-    """Let pydantic validate these fields and create the model. Raises ValueError, also if it ignores a field."""
+    """Let pydantic validate these fields and create the model. Raises ValueError if it refuses or ignores one."""
     # The inputs are copied, because a validator may change them in place, which would hide that it has changed a value.
     data, options = _arguments(model, copied(inputs), as_dictionaries)
     try:
@@ -120,7 +120,10 @@ def _validated(model: Any, inputs: dict[str, Any], as_dictionaries: bool) -> Any
 
 
 def _arguments(model: Any, inputs: dict[str, Any], as_dictionaries: bool) -> tuple[Any, dict[str, bool]]:
-    """The data and the options for `model_validate`. Raises ValueError if none give each field only its own value."""
+    """Return the data and the options for `model_validate`.
+
+    Raises ValueError if none give each field only its own value.
+    """
     # Aliases come first, because a `before` validator or an `__init__` of the user expects them.
     with suppress(_Overlap):
         return _Form(as_dictionaries, has_aliases=True).of_model(model, inputs), {}
@@ -174,7 +177,7 @@ def _can_ignore_aliases() -> bool:
 
 
 def _input_paths(model: Any, given: Collection[str]) -> dict[str, _Path]:
-    """Where to put the value of each given field. Raises _Overlap if the model would read one for another field too."""
+    """Return the path in a model's input for each given field. Raises _Overlap if another field would read one too."""
     paths = {name: _lookups(model, name)[0] for name in given}
     for name in model.model_fields:
         # pydantic finds a given field under its first alias. For a missing field it tries all aliases, so each of them
@@ -188,7 +191,7 @@ def _input_paths(model: Any, given: Collection[str]) -> dict[str, _Path]:
 
 @lru_cache(maxsize=4_096)
 def _lookups(model: Any, name: str) -> list[_Path]:
-    """The places where a model looks for a field, in order.
+    """Return the places where a model looks for a field, in order.
 
     An alias is text, an `AliasPath`, or `AliasChoices` of these.
     """

@@ -29,12 +29,12 @@ def is_model(kind: Any) -> bool:
 
 
 def pydantic_version() -> tuple[int, ...]:
-    """The major and the minor version of pydantic, which must be imported."""
+    """Return the major and the minor version of pydantic, which must be imported."""
     return tuple(map(int, sys.modules["pydantic"].VERSION.split(".")[:2]))
 
 
 def restored(model: Any, fields: dict[str, Any], fields_set: set[str]) -> Any:
-    """A model with these values, made as pickle makes it.
+    """Create a pydantic model with these values, without validation, as pickle does.
 
     `model_construct` would apply aliases, and call `model_post_init`.
     """
@@ -59,7 +59,7 @@ def _can_restore() -> bool:
 
 @lru_cache(maxsize=1_024)
 def model_hints(model: Any) -> dict[str, Any]:
-    """The type of each field of a model. Raises TypeError if the fields do not describe all of its data."""
+    """Return the type of each field of a model. Raises TypeError if the fields do not describe all of its data."""
     name, version = model.__name__, sys.modules["pydantic"].VERSION
     # Before pydantic 2.6, a restored model might not equal the original.
     if pydantic_version() < (2, 6):
@@ -99,7 +99,7 @@ def _text_fields(model: Any) -> frozenset[str]:
 
 @lru_cache(maxsize=1_024)
 def first_names(model: Any) -> dict[str, str]:
-    """The name of each field before it was renamed. Raises TypeError like `model_hints`."""
+    """Map each field of a pydantic model to its name before any renaming. Raises TypeError for an unsupported model."""
     renamed = evolution_of(model).renamed
     return {name: renamed.get(name, name) for name in model_hints(model)}
 
@@ -134,7 +134,9 @@ def model_data(value: Any) -> Any:
 
 @lru_cache(maxsize=1_024)
 def _plain_names(kind: Any) -> list[str] | None:
-    """The fields of a model whose names and values are stored as they are, or None if this is any other class."""
+    """Return the fields of a model whose names and values are stored as they are, or None if this is any other
+    class.
+    """
     if not is_model(kind) or _text_fields(kind) or evolution_of(kind).renamed:
         return None
     return list(model_hints(kind))

@@ -1,4 +1,4 @@
-"""Which field of a record replaces which field of its former type, and so which fields are new."""
+"""Pairs the fields of a record type with those of its former version, and so finds the new fields."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def field_pairs(former: Record, now: Record) -> Iterator[tuple[Field | None, Fie
 
 
 def new_fields(former: Record, now: Record) -> list[Field]:
-    """The fields for which a value of the former record has no data."""
+    """Return the fields for which a value of the former record has no data."""
     return [new for old, new in field_pairs(former, now) if old is None and new is not None]
 
 

@@ -182,7 +182,7 @@ class Schema(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
         return frozenset(found)
 
     def at(self, version: int) -> Schema:
-        """This type without the additions of later versions of the program."""
+        """Return this type without the additions of later versions of the program."""
         if max(self.versions) <= version:
             return self
         records = tuple(self._record_at(record, version) for record in self.records)
@@ -234,7 +234,7 @@ class Schema(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
         return _format(self, kind)
 
     def __str__(self) -> str:
-        """The type as readable text, similar to its annotation."""
+        """Return the type as readable text, similar to its annotation."""
         return _format(self, self.kind)
 
     @property
@@ -264,7 +264,7 @@ _ENCODE: Final = msgspec.json.Encoder().encode
 
 
 def members_of(kind: Kind) -> tuple[Kind, ...]:
-    """The members of a union. For any other type, only the type itself."""
+    """Return the members of a union. For any other type, only the type itself."""
     return kind.of if isinstance(kind, Compound) and kind.kind == "union" else (kind,)
 
 

@@ -72,7 +72,7 @@ class Rewriter:
         raise NotImplementedError
 
     def _arranged(self, kind: Compound, items: Iterable[bytes]) -> Iterable[bytes]:
-        """The rewritten items of a list, tuple or set in their new order."""
+        """Return the rewritten items of a list, tuple or set in their new order."""
         return items
 
     def _ends_with_fields(self, record: Record) -> bool:
@@ -137,7 +137,7 @@ class Rewriter:
 
 
 def keys_and_values(data: bytes) -> list[msgspec.Raw]:
-    """The content of a map as one list, because keys may have any type."""
+    """Return the keys and values of an encoded map in turn, as one list, because keys may have any type."""
     size = MAPS[data[0]]
     count = int.from_bytes(data[1:size], "big") if size > 1 else data[0] & 0x0F
     return _ITEMS(struct.pack(">BI", 0xDD, min(2 * count, len(data))) + data[size:])
@@ -253,7 +253,7 @@ class FromStored(_Translation):
 class WithoutLaterFields(Rewriter):
     """Drops the fields that a later release has appended to a named tuple.
 
-    Other records ignore unknown fields themselves.
+    Most other records ignore unknown fields themselves.
     """
 
     def _selects(self, kind: Record | Compound | str) -> bool:

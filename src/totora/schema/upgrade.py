@@ -15,7 +15,9 @@ from .conflicts import Conflict, Missing
 from .migration_history import Migration, MigrationHistory
 
 _IF_IT_HAS_RUN: Final = "; if it has run before, delete it instead"
-"""The second remedy for a migration that seems new, if the data does not show all that have run."""
+"""Further advice in the error about a migration that seems new, if the data does not list all migrations that have
+run.
+"""
 
 
 def command_remedy(version: int) -> str:
@@ -64,7 +66,7 @@ class Upgrade:
         self.next_version: Final = max(self._program + 1, latest + 1, now.version)
 
     def conflicts(self) -> Iterator[Conflict]:
-        """The changes that a data directory or a backup does not allow, each with its remedy."""
+        """Yield the changes that a data directory or a backup does not allow, each with its remedy."""
         for name in _leases_last(self._former.commands):
             if self._is_in_force(self._former, name):
                 yield from self._changed(name) if name in self._now.commands else self._missing(name)
@@ -95,7 +97,7 @@ class Upgrade:
                 yield self._missing_object(name)
 
     def snapshot_conflicts(self) -> Iterator[Conflict]:
-        """The changes that a snapshot does not allow, apart from those of attributes.
+        """Yield the changes that a snapshot does not allow, apart from those of attributes.
 
         A later program may have written it, and handshakes compare the encodings of commands.
         """
@@ -111,7 +113,9 @@ class Upgrade:
                 yield from self._values(name, types.values, values)
 
     def may_be_renamed(self, former: str, now: str) -> bool:
-        """Whether a removed object may have been renamed to a new one: both are of one kind, and their values fit."""
+        """Whether a removed object may have been renamed to a new one: both are of the same kind, and their value types
+        are compatible.
+        """
         is_known = bool(_commands_of(self._former, now))
         if is_known or former in self._now.objects:
             return False
@@ -267,7 +271,7 @@ class Upgrade:
         for each in skipped:
             if each.owner in self._former.objects or each.name not in of_missing:
                 yield self._skipped(each)
-        # A migration that may be renamed is only reported as skipped.
+        # A migration that may have been renamed is reported once, as new, and not also as deleted.
         replaced = {(each.owner, each.number) for each in skipped}
         for each in lacked:
             if each.owner in self._now.objects and (each.owner, each.number) not in replaced:

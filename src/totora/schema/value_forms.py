@@ -84,7 +84,10 @@ _FORMS: Final = {
 
 
 def form_of(value_type: Any) -> Form:
-    """The forms that values of this type can have. For a type without a schema, all forms except TEXT and BYTES."""
+    """Return the forms that values of this type can have.
+
+    For a type without a schema, all forms except TEXT and BYTES.
+    """
     if value_type is str:
         return Form.TEXT
     if value_type is bytes:
@@ -123,7 +126,7 @@ def _joined(forms: Iterator[Form]) -> Form:
 # -- in a handshake
 
 OBJECTS_MAX: Final = 32
-"""The maximum number of objects in a handshake. Further objects are not compared."""
+"""The most objects whose kinds of values a handshake describes. Further objects are not compared."""
 
 _ENTRY_BYTES: Final = 6
 

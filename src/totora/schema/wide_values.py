@@ -33,7 +33,7 @@ They are the type of its MessagePack extension, and the prefix of its data.
 """
 _INTEGER, _TEXT = b"i", b"s"
 _HEAD_BYTES: Final = {0xC7: 3, 0xC8: 4, 0xC9: 6}
-"""The size of the header of an extension, by its first byte."""
+"""The size of the header of a MessagePack extension, by its first byte."""
 
 
 def wide_pieces(value: Any, usual: Callable[[Any], bytes] = encode) -> Iterator[bytes]:

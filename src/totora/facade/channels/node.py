@@ -57,7 +57,7 @@ class _Refused(NamedTuple):
 
 
 _Fixed: TypeAlias = IndexRange | EncodedAppend[T] | _Refused
-"""A request that its sender can no longer change."""
+"""A request of the channel whose entries are already encoded, so that its sender can no longer change it."""
 
 
 class _Pair(Generic[T]):
@@ -347,7 +347,11 @@ class Requests(Generic[T]):
                 raise Overloaded(REQUESTS_MAX)
 
     def _fixed(self, request: ClientRequest[T] | _Fixed[T]) -> _Fixed[T]:
-        """Encode the entries, because the caller may change them before the node reads them. Raises InvalidRequest."""
+        """Encode a request's entries now, because the caller may change them before the node reads them.
+
+        Raises InvalidRequest if the request is malformed. An entry that cannot be encoded gets an error response
+        instead.
+        """
         if isinstance(request, AppendRequest):
             entries = entries_in(request)
             condition = None if request.prev_log_index is None else request.condition
@@ -386,7 +390,7 @@ class Requests(Generic[T]):
         return False
 
     def status(self) -> NodeStatus:
-        """Return the status of the node (see `Node.status`). Raises NodeStopped."""
+        """Return the status of the node (see `Node.status`). Raises NodeStopped if it has stopped."""
         self._pair.check_alive()
         return self._pair.status()
 
@@ -598,7 +602,7 @@ def _without_frames(error: RaftError) -> RaftError:
 
 
 async def _until(pair: _Pair[T], attempt: Callable[[], R | None]) -> R:
-    """Call `attempt` now and after each change until it returns a result. It is called with the lock."""
+    """Call `attempt` with the channels' lock, now and after each change of the channels, until it returns a result."""
     loop = asyncio.get_running_loop()
     while True:
         changed: asyncio.Future[None] = loop.create_future()

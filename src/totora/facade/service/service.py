@@ -329,7 +329,10 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
         return self._connect() if client is None or client.portal.is_forked else client
 
     def _portal(self) -> Portal:
-        """The event loop of this process's client, which is started if necessary."""
+        """Return the `Portal` that passes calls to the event loop of this process's client.
+
+        Start the client if necessary.
+        """
         client = self._client
         if client is None or client.portal.is_forked:
             client = self._connect()
@@ -471,7 +474,7 @@ def _checked_task(task: object) -> Callable[[Leading], object] | None:
 
 
 _Request = tuple[object, bool, dict[str, object]]
-"""The arguments of `ServiceClient.send_call`."""
+"""A command or query, whether it is a command, and its options: the arguments of `ServiceClient.send_call`."""
 
 
 def _command(command: object, /, *, timeout_s: float | None = None) -> _Request:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import TypeAlias
 
 OnProgress: TypeAlias = Callable[[str, float], None]
-"""Gets the name of a step, and the fraction of it that is done."""
+"""A callback that reports progress. It gets the name of a step, and the fraction of it that is done."""
 
 
 @dataclass(slots=True)

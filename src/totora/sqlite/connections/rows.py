@@ -65,7 +65,7 @@ class Rows:
 
     overflow: where rows go that exceed a message. With None, they must fit into one.
 
-    The methods raise sqlite3.DataError and NoRoomForResult.
+    The methods raise sqlite3.DataError if the rows are too large, and NoRoomForResult if their file cannot be written.
     """
 
     def __init__(self, overflow: Overflow | None) -> None:

@@ -21,7 +21,10 @@ A waiting client then asks again, which shows that it is alive.
 
 STATEMENTS_MAX: Final = 256
 MORE_BYTES_MAX: Final = 32 << 10
-"""The limits for the statements in one message, and for their results. A follower may forward it as a datagram."""
+"""The limits for the statements that share one message, and for their results. A single statement may be larger.
+
+They are small, because a follower may forward the message as a datagram.
+"""
 
 SAVEPOINTS_MAX: Final = 16
 """The maximum number of savepoint statements that are sent together with the next statement.
@@ -52,7 +55,10 @@ REMEDY_OF_PAUSE: Final = "for a longer pause, raise the `timeout` of all writers
 
 
 def affordable_wait_ns(timeout_ns: int) -> int:
-    """How long a writer with this timeout can wait for an idle transaction with the write lock. It may be negative."""
+    """Return how long a writer with this timeout can wait for an idle transaction that has the write lock.
+
+    The result may be negative.
+    """
     return timeout_ns - max(RESERVE_NS, timeout_ns // 2)
 
 

@@ -29,7 +29,7 @@ _DECODE: Final = msgspec.msgpack.Decoder(tuple[Any, ...]).decode
 
 
 class KeptRows:
-    """The unread rows of a cursor, in memory or in a temporary file. Its methods raise OSError.
+    """The unread rows of a cursor, in memory or in a temporary file. Its methods raise OSError if that file fails.
 
     error: why the cursor has ended early. It is raised only if the command reads that far.
     """
@@ -40,7 +40,7 @@ class KeptRows:
         self.error: sqlite3.Error | None = None
 
     def fill(self, cursor: sqlite3.Cursor) -> None:
-        """Read the cursor to its end. Raises its errors, and keeps the rows before them."""
+        """Read and buffer all remaining rows of the cursor. If it raises an error, the earlier rows are kept."""
         size_bytes = 0
         try:
             for data in map(_ENCODE, cursor):

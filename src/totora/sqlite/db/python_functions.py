@@ -29,7 +29,7 @@ class Declaration(NamedTuple):
 
     @property
     def kinds(self) -> dict[str, bool]:
-        """For each name, whether it is an aggregate."""
+        """Whether each declared SQL function is an aggregate, by its name."""
         return {name: isinstance(function, type) for name, function in self.functions.items()}
 
     def add_names_to(self, connection: sqlite3.Connection) -> None:

@@ -44,7 +44,10 @@ It covers the header and the first table, which has the index of the last comman
 
 
 def mark_as_wrong(path: Path) -> None:
-    """Durably mark this database as unusable, so that the next opening moves it away. Raises OSError."""
+    """Durably mark this database as unusable, so that the next opening moves it away.
+
+    Raises OSError if the marker file cannot be written.
+    """
     # If the directory has been removed, there is no database left to mark.
     with suppress(FileNotFoundError):
         path.with_name(_MARK).touch()
@@ -58,7 +61,7 @@ def is_marked_as_wrong(path: Path) -> bool:
 def set_aside_if_wrong(path: Path) -> None:
     """Move the database and its WAL into the directory `_KEPT`, if `mark_as_wrong` has marked it.
 
-    No connection may be open. After a crash, the next call continues. Raises OSError.
+    No connection may be open. After a crash, the next call continues. Raises OSError if the disk fails.
     """
     if not is_marked_as_wrong(path):
         return
@@ -81,7 +84,9 @@ def set_aside_if_wrong(path: Path) -> None:
 
 
 class _Written(NamedTuple):
-    """The time and the first bytes of the file after the node's last write."""
+    """The modification time and the first bytes of the database file, by which a write of another program is
+    noticed.
+    """
 
     time_ns: int
     start: bytes | None
@@ -134,7 +139,8 @@ class Changes:
         """Check that no other program has removed, replaced or overwritten the files. SQLite would not notice that."""
         if self._found is not None:
             raise self._found
-        # `_written` is read both here and below, because another thread may copy the WAL into the file in between.
+        # The file's expected time and content (`_written`) are read both here and below, because a checkpoint in
+        # another thread may change them in between.
         written = self._written
         try:
             file, wal, shm = os.stat(self._name), os.stat(self._wal_name), os.stat(self._shm_name)

@@ -29,7 +29,10 @@ _REPORTED_COLUMNS: Final = (
 
 
 def check_pages(connection: sqlite3.Connection, pragma: str) -> str:
-    """The first problem that `quick_check` or `integrity_check` finds, or "ok". Raises sqlite3.Error and MemoryError."""
+    """Run the PRAGMA `quick_check` or `integrity_check`, and return the first real problem, or "ok".
+
+    Raises sqlite3.Error or MemoryError if the check cannot finish.
+    """
     ((report,),) = connection.execute(f"PRAGMA {pragma}(1)").fetchall()
     if report.startswith(NULL_REPORT):
         with closing(true_reports(connection, pragma)) as reports:

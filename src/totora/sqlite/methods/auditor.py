@@ -1,5 +1,6 @@
-"""`RecordedAuditor`: judges the data of a node that repeats records
-(docs/design/divergence.md#records-of-sqlite-methods).
+"""`RecordedAuditor`: decides whether a node that replays the leader's logged SQL (*records*) can trust its data.
+
+See docs/design/divergence.md#records-of-sqlite-methods.
 
 A node that repeats records from another build of SQLite may compute other values, so its data gets a *replay flag*.
 Data without that flag is *original*. A record runs no code of the user, so an edit of the program sets no flag.
@@ -39,7 +40,9 @@ from ...types import LISTED_MAX, LogIndex, NodeId, RepairStatus
 from .continuation import Continuation, continued_in
 
 HALT_REPAIRS_MAX: Final = 3
-"""How often after each start a node copies a member's state because it cannot repeat a record of another build."""
+"""The most automatic repairs, after each start, of a node that cannot replay the SQL logged with another build of
+SQLite.
+"""
 
 _NO_ORIGINAL: Final = "each has repeated statements of another SQLite, so each may lack acknowledged values"
 
@@ -52,7 +55,8 @@ While another build of SQLite leads, new records may cause the same difference a
 
 
 class RecordedAuditor(StoredAuditor):
-    """Decides whether the data of a node that repeats records can be trusted, and how it is repaired.
+    """Decides whether the data of a node that replays the leader's logged SQL (*records*) can be trusted, and how it is
+    repaired.
 
     last_halt: the record at which the node last stopped applying entries.
     is_foreign: whether another build of SQLite has made the latest records.
@@ -64,18 +68,21 @@ class RecordedAuditor(StoredAuditor):
     is_foreign = False
     _halt_repairs = _pause_ns = _copy_ns = 0
     _advice: str | None = None
-    """What an operator can do about a record that a majority cannot repeat."""
+    """A message that tells an operator what to do if a majority cannot replay the SQL of a log entry, or None."""
     _may_continue = False
-    """Whether the majority that has halted at a record may keep its own rows, and continue."""
+    """Whether a majority that has stopped at logged SQL which it cannot replay may keep its own rows, and continue."""
     _choosers: frozenset[NodeId] = frozenset()
-    """The members that wait for the rows of this halted node. Each causes one attempt to continue."""
+    """The members whose repair waits for the rows of this node, which has stopped at SQL that it cannot replay.
+
+    Each of them makes this node try once to continue with its own rows.
+    """
     _continued: RepairStatus | None = None
     continuation: Continuation
 
     def admit_foreign(self, batch: Batch) -> bool:
-        """Mark the data as unconfirmed from this batch on, because another SQLite has made its records.
+        """Flag the data as unconfirmed from this batch on, because the leader ran its SQL with another build of SQLite.
 
-        Returns whether that flag is on disk. Only then may the records be repeated.
+        Returns whether that flag is on disk. Only then may the batch be applied.
         """
         self._history.mark_unconfirmed(batch.first_index)
         self._progress.replayed_index = max(self._progress.replayed_index, batch.last_index)
@@ -100,7 +107,7 @@ class RecordedAuditor(StoredAuditor):
         """The warning about unconfirmed data, if any. Another build of SQLite is reported by `EngineCheck` instead."""
         return Explanation(text) if (text := self._unconfirmed_warning) else None
 
-    # -- no member has original data
+    # -- when every member has replayed SQL from another build of SQLite
 
     @property
     def _has_best_data(self) -> bool:
@@ -146,15 +153,17 @@ class RecordedAuditor(StoredAuditor):
 
     @property
     def _are_better_members_halted(self) -> bool:
-        """Whether the members with more trustworthy data have all halted, so that no comparison with them will come.
+        """Whether all members with more trustworthy data have stopped applying entries, so that no comparison with them
+        will come.
 
-        If any of them has original data, the flagged ones do not count, because they wait for the same comparison.
+        If any of them has confirmed data, those with unconfirmed data do not count, because they wait for the same
+        comparison.
         """
         better = list(self._better_members().values())
         awaited = [each for each in better if not is_flagged(each)] or better
         return self._knows_members and bool(awaited) and all(map(halt_of, awaited))
 
-    # -- a majority that cannot repeat a record
+    # -- when a majority cannot replay the leader's SQL
 
     @property
     def difference(self) -> str | None:
@@ -166,7 +175,10 @@ class RecordedAuditor(StoredAuditor):
 
     @property
     def _halt_difference(self) -> str | None:
-        """A sentence about a halt. It has its own remedy, so it replaces any other difference."""
+        """A message about nodes that have stopped applying entries, with the remedy, or None.
+
+        The status shows it in place of any other difference between replicas.
+        """
         if self._local.halt_reason is not None and self.replay.lack_of_room:
             return (self._advice or self._local.halt_reason) + self.replay.lack_of_room
         return self._advice
@@ -193,8 +205,8 @@ class RecordedAuditor(StoredAuditor):
             self._choosers |= {peer}
             self.repair.begin_continuing()
         if report.was_repaired:
-            # End the pause between copies, because an operator has repaired that member, and waits for the difference
-            # to end.
+            # Allow the next automatic repair at once, because an operator has repaired that member, and waits for all
+            # replicas to agree.
             self._copy_ns = 0
         super().received(peer, report)
         self._review_halts()
@@ -242,7 +254,7 @@ class RecordedAuditor(StoredAuditor):
             self.majority.outvoted(halt.index, difference)
 
     def stopped(self, halt: Halt, declare: Callable[[], None]) -> None:
-        """Handle a record that the applier cannot repeat; see `Continuation.stopped`.
+        """Handle an entry whose SQL this node cannot replay. The node halts, unless the log lets it keep its own rows.
 
         The members are told of a halt at once, because the leader goes on acknowledging writes until it hears of it.
         """
@@ -256,7 +268,8 @@ class RecordedAuditor(StoredAuditor):
         self.continuation.stopped(halt, declare_and_report)
 
     def compare(self, index: LogIndex, entry: ChecksumEntry) -> None:
-        """Compare the data with a checksum in the log, unless the node has kept its own outcomes at that index.
+        """Compare the data with a checksum in the log, unless a repair has let the node keep its own rows at that
+        index.
 
         Such a checksum describes the rows of the outvoted leader.
         """
@@ -264,7 +277,7 @@ class RecordedAuditor(StoredAuditor):
             super().compare(index, entry)
 
     def passed(self, batch: Batch) -> None:
-        """Finish a repair if this applied batch is a `Continued`, which lets a halted majority keep its outcomes.
+        """Finish a repair if this applied batch lets a majority keep its own rows after SQL that it could not replay.
 
         This logs the affected records, and quarantines a node that had another outcome than that majority.
         """
@@ -276,12 +289,12 @@ class RecordedAuditor(StoredAuditor):
         for event, indexes in ("records_undone", undone), ("records_recounted", recounted):
             for start in range(0, len(indexes), LISTED_MAX):
                 self._context.log("warning", event, indexes=list(indexes[start : start + LISTED_MAX]))
-        # Later records may use the rowid of an undone one, and cannot be told from the others. So the warning names the
-        # whole range, also after a restart.
+        # The warning names the whole range of entries, also after a restart. Later SQL may use the rowid of a row that
+        # was rolled back, and cannot be told from the rest.
         to_check = halt.index, batch.first_index - 1
         self._context.log("warning", "records_to_check", first=to_check[0], last=to_check[1])
-        # If a restored state already includes the entry, this node cannot tell which outcome it had. It is then not
-        # quarantined, and the next comparison decides.
+        # Quarantine a node that has replayed the SQL at which the majority halted. If a restored state already includes
+        # that entry, this node cannot tell which result it had, so the next comparison decides.
         saved_index = min(self._progress.restored_index, self._checkpoints.index)
         if max(self.audit.continued_index, saved_index) < halt.index:
             self._quarantine(halt, f"the others have kept their own outcome for entry {halt.index:,}")

@@ -1,4 +1,4 @@
-"""`CallWatch`: keeps a command that runs once from blocking or ending one leader after another.
+"""`CallWatch`: keeps a SQLite command from blocking or ending one leader after another.
 
 Python cannot be interrupted safely. So the user's code runs in a supervised thread, for which the thread of the machine
 waits. At its time limit the call is abandoned, like one of a transactional class, and the machine continues without it.
@@ -47,20 +47,23 @@ class CallWatch:
         self._last_long: Call | None = None
         """A call that has ended since the last tick, and was long enough to cause an election."""
         self._supervised = SupervisedCall(self._supervisor)
-        """The supervised call within which all commands run, until one is abandoned.
+        """Provides the thread in which the user's commands run. It is replaced when a command is abandoned.
 
         Only the event loop can make the next one.
         """
         self._abandoned: list[SupervisedCall] = []
         self._supervisor.on_stop.append(self._stop)
         self._overdue: tuple[Callable[[], bool], int] | None = None
-        """The `must_end` test of the call that has exceeded its time, and when that test was first true."""
+        """The function that has reported the running call as overdue, and the time at which it first did, or None."""
         self._led_term = 0
         self._ticked_ns = self._now_ns()
         self._ran_ns = self._supervisor.ports.stopwatch()
 
     def begin(self, call: Call, name: str) -> None:
-        """Record that the user's code is about to run for this call. Raises CommandInterrupted if it must not."""
+        """Record that the user's code is about to run for this call.
+
+        Raises CommandInterrupted if the call is refused, because it has repeatedly crashed or blocked a leader.
+        """
         self._attempts.begin(call, name)
         self._running = _Running(call, name, self._now_ns(), self._supervised)
 

@@ -18,7 +18,7 @@ from ..schema.sql_text import names_in, quoted, tokens_of, unquoted
 
 DIGEST_BYTES: Final = 12
 NOTE_CHANGE: Final = "totora_note_change"
-"""The name of the trigger, and of its function."""
+"""The name of the temporary trigger that reports changed rows for a digest, and of the SQL function that it calls."""
 
 _TABLES: Final = f"{OWN}SELECT DISTINCT tbl_name FROM sqlite_temp_master WHERE type = 'trigger'"
 """Selects the tables with a temporary trigger. `guards.rowids` gives one to each ordinary table with a rowid."""
@@ -35,7 +35,10 @@ def as_bytes(digest: int) -> bytes:
 
 
 class ChangedRows:
-    """Computes a digest of the rows that a statement changes on one connection. Its methods raise sqlite3.Error."""
+    """Computes a digest of the rows that a statement changes on one connection.
+
+    Its methods raise sqlite3.Error if the storage fails.
+    """
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection: Final = connection
@@ -50,7 +53,9 @@ class ChangedRows:
         return as_bytes(self._total)
 
     def watch(self, sql: str) -> bool:
-        """Create the trigger for this statement, before it runs.
+        """Create a temporary trigger that adds each row changed by this statement to the digest.
+
+        Call this before it runs.
 
         Return False if it is no plain UPDATE or DELETE, as Django writes them, of a table with rowids. It then gets no
         digest.

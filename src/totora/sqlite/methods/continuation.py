@@ -1,4 +1,4 @@
-"""`Continuation`: lets a node pass the records that a halted majority has given its own outcomes.
+"""`Continuation`: lets a majority that has halted at SQL which it cannot replay continue with its own rows.
 
     an operator asks -> a halted member saves its rows (`Repair`) -> the leader appends a `Continued` -> each node finds it
 
@@ -27,7 +27,10 @@ from .store import OwnOutcomes
 
 
 class Continued(msgspec.Struct, frozen=True):
-    """An entry of the leader (`Rule.OWN_OUTCOMES`). From this halt up to the entry, nodes keep their own outcomes."""
+    """A log entry that lets a majority continue after it has halted at SQL that it could not replay.
+
+    From `halt` up to this entry, nodes keep their own results of the logged SQL (`Rule.OWN_OUTCOMES`).
+    """
 
     halt: Halt
 
@@ -46,7 +49,7 @@ def continued_in(batch: Batch) -> Halt | None:
 
 @dataclass(slots=True)
 class _Search:
-    """The progress of a search of the log for the `Continued` entry of a halt.
+    """The progress of a halted node's search of the log for an entry that lets it continue (`Continued`).
 
     declare: makes the halt known, unless it is known already.
     is_waiting: whether the search waits for the disk.
@@ -60,7 +63,9 @@ class _Search:
 
 
 class Continuation:
-    """Appends the `Continued` entry at the leader, and lets a halted node resume once it finds that entry.
+    """Lets nodes continue after SQL that they could not replay.
+
+    The leader appends a `Continued` entry, and a halted node resumes once it finds that entry.
 
     own: tells the machine's thread up to which index it keeps its own outcomes.
     """
@@ -71,7 +76,7 @@ class Continuation:
         self._appended: tuple[Term, Halt] | None = None
 
     def append(self, halt: Halt) -> None:
-        """Append a `Continued` for this halt, once in each term.
+        """Append the entry that lets the halted nodes continue with their own rows, at most once in each term.
 
         This does nothing unless the node leads and may append now, so the member that has saved its rows keeps asking.
         """
@@ -88,7 +93,7 @@ class Continuation:
         self.search()
 
     def search(self) -> None:
-        """Read the entries that were committed since the last call."""
+        """Search the newly committed entries for one that lets this halted node continue."""
         search, context = self._search, self._context
         if search is None or search.is_waiting or search.restore_count != context.progress.restore_count:
             return

@@ -47,7 +47,9 @@ def executing(machine: object, function: Callable[[], T]) -> T:
 
 
 class MethodType:
-    """The types of a command or query, and how it is called. Raises ConfigurationError.
+    """The types of a command or query, and how it is called.
+
+    The constructor raises ConfigurationError if an annotation cannot be used.
 
     message: the struct type of its calls.
     """
@@ -124,7 +126,7 @@ class MethodType:
 
 
 class Declared:
-    """The commands and queries of a class. Raises ConfigurationError.
+    """The commands and queries of a class. The constructor raises ConfigurationError if one is declared wrongly.
 
     Annotations are read at their first use, because they may name later classes.
 

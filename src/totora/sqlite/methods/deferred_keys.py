@@ -32,9 +32,9 @@ _ADD_CHILDREN: Final = (
 )
 _REMOVE_CHILDREN: Final = f'DELETE FROM temp."{_CHILD}" WHERE id > 0'
 _SIZES: Final = [8**power for power in range(7)]
-"""The bounds that `is_below_zero` tries.
+"""The magnitudes that `is_below_zero` tries, to find the sign of SQLite's count of violated deferred foreign keys.
 
-The sign of a larger count stays unknown, which only costs a better message.
+The sign of a larger count stays unknown, which only makes an error message less exact.
 """
 
 _ORPHANS: Final = f"{OWN}SELECT DISTINCT [table], parent FROM temp.pragma_foreign_key_check LIMIT 5"
@@ -66,7 +66,10 @@ class DeferredKeys:
         self.are_used = self.are_used or any(map(defers_keys, schema_of(self._connection, after)))
 
     def is_zero(self) -> bool:
-        """Whether SQLite's count of violations is zero. The time for this does not depend on the size of the data."""
+        """Whether SQLite counts no violated deferred foreign key.
+
+        The test's time does not depend on the size of the data.
+        """
         self._has_searched = False
         self._execute(f'INSERT INTO temp."{_PARENT}" VALUES (0)')
         is_zero = not self._has_searched
@@ -74,7 +77,10 @@ class DeferredKeys:
         return is_zero
 
     def is_below_zero(self) -> bool:
-        """Whether a count of violations that is not zero is negative. The time for this grows with the count."""
+        """Whether SQLite's count of violated deferred foreign keys is negative.
+
+        Call this only if the count is not zero. The test takes longer for a larger count.
+        """
         for size in _SIZES:
             for are_counted in (False, True):
                 self._execute("SAVEPOINT totora_sign")
@@ -92,7 +98,11 @@ class DeferredKeys:
         return False
 
     def describe_orphans(self) -> str:
-        """Why a count below zero is refused. Call this on the data before the command. It may read all tables."""
+        """Return the end of the error message for a transaction that has made SQLite's count of key violations
+        negative.
+
+        It names tables with orphaned rows, so call this on the data from before the command. It may read all tables.
+        """
         tables: list[str] = []
         # The search fails if the parent of any foreign key lacks its index. The message then names no table.
         with suppress(sqlite3.OperationalError):

@@ -36,7 +36,7 @@ class Executors:
         self._wait_ns = REPORTS_NS + node.settings.election_max_ns
         self._reports: dict[NodeId, ExecutorReport] = {}
         self._waits: dict[str, tuple[Term, int]] = {}
-        """The term and the end of the last wait for each reason."""
+        """For each reason for which the leader holds calls back, the term and the end time of its last wait."""
 
     def report(self, *, is_healthy: bool) -> ExecutorReport:
         return ExecutorReport(self._version, is_healthy)
@@ -78,13 +78,14 @@ class Executors:
         return successor(state, leader, fit, lambda peer: -reports[peer].engine_version)
 
     def holds_calls(self) -> bool:
-        """Whether this leader should execute nothing, because an older engine may be about to take over.
+        """Whether this leader should execute nothing, because a member with an older SQLite may be about to take over.
 
         It waits once in a term for each reason, so a member that is silent or cannot win does not stop the cluster.
         """
         state = self._state
         if self._is_repairing():
-            # A repair is replacing the data, and records that were made on the old data might not fit the new data.
+            # Calls wait while a repair replaces the data, because SQL that was logged for the old data might not fit
+            # the new data.
             return True
         if self.older_successor() is not None:
             return self._waits_for("successor")

@@ -46,11 +46,11 @@ from .data import Conditions, Group, RecordedData
 from .executors import Executors
 
 GROUP_MAX: Final = 4_096
-"""The number of proposals in a group. Its time and its size usually end it earlier."""
+"""The most proposals that share one SQLite transaction. The limits of time and size usually end it earlier."""
 
 
 class _Origin(NamedTuple):
-    """The state of the leader on which a group was executed. Its records are appended only if this is unchanged."""
+    """The leader's state when it executed a group of calls. Their entries are appended only if this is unchanged."""
 
     term: Term
     program_version: int
@@ -60,20 +60,22 @@ class _Origin(NamedTuple):
 
 
 class _Idle(Struct, frozen=True):
-    """The stage between two groups."""
+    """The stage in which the leader is neither executing calls nor appending their entries."""
 
     group: None = None
 
 
 class _Executing(Struct, frozen=True):
-    """The stage in which the machine's thread runs a group, or keeps its transaction open for a client."""
+    """The stage in which the machine's thread executes a group of calls, or keeps a transaction open for a client."""
 
     group: Group
     origin: _Origin
 
 
 class _Appending(Struct, frozen=True):
-    """The stage in which the large record of a group is appended in pieces, which all follow the entry `after_index`."""
+    """The stage in which the SQL of a large transaction is appended in chunks, which all follow the entry
+    `after_index`.
+    """
 
     group: Group
     origin: _Origin
@@ -108,7 +110,10 @@ class Transactions(Protocol):
 
 
 class Proposer(Observer):
-    """Queues the calls at the leader, has them executed in groups, and appends their records. See `Executing`."""
+    """Queues the calls at the leader, has them executed in groups, and appends their log entries.
+
+    This implements the protocol `Executing`.
+    """
 
     is_active = True
 
@@ -143,10 +148,12 @@ class Proposer(Observer):
         self.usage: Final = Usage(self._state.id)
         self.transactions: Transactions | None = None
         self.opening_command = ""
-        """The name of the calls that `transactions` serves."""
+        """The name of the command that opens the transaction of a SQL connection, or "" if the class has no
+        connections.
+        """
         context.supervisor.on_stuck_handover.append(self._give_up)
 
-    # -- questions
+    # -- reading the proposer's state
 
     @property
     def has_work(self) -> bool:
@@ -158,7 +165,10 @@ class Proposer(Observer):
 
     @property
     def is_busy(self) -> bool:
-        """Whether a large record is being appended. A long call does not count, as a handover may be its remedy."""
+        """Whether a large transaction is being appended in chunks.
+
+        A long call does not count, because a leadership transfer may be its remedy.
+        """
         return self.is_appending
 
     @property
@@ -193,7 +203,7 @@ class Proposer(Observer):
         return () if isinstance(self._stage, _Idle) else self._stage.group.works
 
     def works(self) -> Iterable[Work]:
-        """All proposals that run or wait."""
+        """Return all proposals that are running or waiting."""
         return (*self._chosen(), *self._order.queued())
 
     # -- events
@@ -205,7 +215,8 @@ class Proposer(Observer):
         now = self._clock.now_ns()
         appended: list[Proposed] = []
         for proposal in proposals:
-            # A proposal that already has an arrival time is a retry, which has waited here for its original.
+            # Set the arrival time, unless the proposal is a retry that already has one, because it has waited here for
+            # its first attempt.
             if not proposal.arrived_ns:
                 proposal.arrived_ns = now
                 self._order.heard(proposal.session & HOLDER_MASK, now)
@@ -245,13 +256,16 @@ class Proposer(Observer):
         self._refuse(self._waiting.take_all(with_parts=False), "not_leader")
 
     def stop(self) -> None:
-        """Stop sending early refusals. The engine also calls `abandon`, which interrupts a running command."""
+        """Stop the timer that refuses waiting calls before their timeout.
+
+        The node also calls `abandon`, which interrupts a running command.
+        """
         self._refusals.stop()
 
     # -- the queue
 
     def _may_open(self, work: Work) -> bool:
-        """Whether this proposal has a transaction that still waits. Those that have timed out can share a group."""
+        """Whether this proposal opens a SQL transaction whose client still waits, so that it must run alone."""
         name, transactions = self.opening_command, self.transactions
         if transactions is None or name not in work.names:
             return False
@@ -330,7 +344,9 @@ class Proposer(Observer):
             self._continue_pieces(self._stage)
 
     def _origin(self) -> _Origin | None:
-        """Return the state on which records would now rely, or None if this node must not append any now."""
+        """Return the leader's state on which the entries of new calls would depend, or None if it must not append any
+        now.
+        """
         leader, summary, context = self._state.role, self._state.log.summary, self._context
         if not isinstance(leader, Leader) or leader.is_leaving or leader.upgrade is not None:
             return None
@@ -411,7 +427,9 @@ class Proposer(Observer):
     def _finish(
         self, group: Group, *, is_current: bool, after: LogIndex = 0, pieces: Iterable[bytes] = ()
     ) -> None:
-        """End a group. Append its entries if it `is_current`, and otherwise queue its calls to run again.
+        """Finish an executed group of calls.
+
+        Append its entries if it `is_current`, and otherwise queue its calls to run again.
 
         after, pieces: the rest of a large record; see `EffectsProposed`.
         """
@@ -429,7 +447,10 @@ class Proposer(Observer):
         self.add(retries)
 
     def _append(self, after: LogIndex, pieces: list[bytes], records: list[Proposed]) -> None:
-        """Pass pieces and records to the Raft core. The caller must have just checked their `_Origin`."""
+        """Pass the entries of executed calls, and any chunks of a large one, to the Raft core.
+
+        The caller must have just checked that the leader's state (`_Origin`) is unchanged.
+        """
         summary = self._state.log.summary
         basis = self._state.current_term, summary.machine_version, summary.rules
         self._context.engine.append(EffectsProposed(basis, after, pieces, records))
@@ -448,7 +469,10 @@ class Proposer(Observer):
             self._end(ended, stage.origin, is_complete=False)
 
     def _grow(self, group: Group) -> bool:
-        """Add waiting proposals to a complete group, if it has time and room left. Returns whether it has grown."""
+        """Add waiting proposals to a group whose calls have all run, if it has time and room left.
+
+        Return whether it has grown.
+        """
         if not self._order.size or self.running_ns >= RUN_NS or group.free_bytes <= 0:
             return False
         return not self._executors.holds_calls() and self._order.extend_group(group.works)
@@ -465,7 +489,7 @@ class Proposer(Observer):
                 "error", "command_interrupted", call=name, duration_s=limit_s, place="it was undone"
             )
 
-    # -- large records
+    # -- large transactions, which are appended in chunks
 
     def _begin_pieces(self, group: Group, origin: _Origin, steps: bytearray) -> None:
         engine, settings = self._context.engine, self._context.settings
@@ -474,9 +498,10 @@ class Proposer(Observer):
         self._wake()
 
     def steps_of(self, piece: Batch) -> EncodedSteps | None:
-        """Return all steps of the record that this piece belongs to, if this node is still appending that record.
+        """Return all statements of the large transaction that this chunk belongs to, or None unless this node is still
+        appending it.
 
-        The piece is recognized by its term and its index, which identify an entry (§5.3).
+        The chunk is recognized by its term and its index, which identify an entry (§5.3).
         """
         if not isinstance(stage := self._stage, _Appending):
             return None
@@ -484,7 +509,7 @@ class Proposer(Observer):
         return stage.group.large_steps if is_own else None
 
     def _continue_pieces(self, stage: _Appending) -> None:
-        """Append the next pieces of a large record, and its entry after the last one.
+        """Append the next chunks of a large transaction's statements, and its entry after the last one.
 
         If they must wait for a commit, `applied` leads back here.
         """
@@ -493,7 +518,7 @@ class Proposer(Observer):
             self._finish(group, is_current=False)
         elif library_of(self._state.log.summary.machine_version) < Rule.LARGE_RECORDS:
             # First raise the feature level that the log requires, so that no member returns to a release that cannot
-            # apply pieces.
+            # apply a transaction in chunks.
             self._context.engine.keep_time(machine_version=library_version(Rule.LARGE_RECORDS))
         elif not pieces.must_wait:
             taken = pieces.take()
@@ -501,23 +526,27 @@ class Proposer(Observer):
                 self._finish(group, is_current=True, after=pieces.after, pieces=taken)
                 return
             self._append(pieces.after, taken, [])
-            # Remember where the pieces end. If another entry comes between them, they are appended again from the
-            # first.
+            # Remember the index of the transaction's last chunk. If another entry comes between its chunks, they are
+            # appended again from the first.
             pieces.after = self._last_piece_index
             self._wake()
 
     @property
     def _last_piece_index(self) -> LogIndex:
-        """The index of the last piece that this leader has appended, or 0 if there is none or it does not lead."""
+        """The log index of the last chunk of a large transaction that this leader has appended, or 0 if there is none
+        or it does not lead.
+        """
         return self._state.role.pieces[0] if isinstance(self._state.role, Leader) else 0
 
     def _void_pieces(self) -> None:
-        """Append an entry if the log ends with pieces that were given up, because no node can save its state until then."""
+        """Append an entry if the log ends with chunks of an abandoned transaction, because no node can save its state
+        until then.
+        """
         if (
             not isinstance(self._stage, _Appending)
             and 0 < self._last_piece_index == self._state.log.last_index
         ):
-            # End any upgrade first, because it would refuse the new entry while its trial waits for that entry. The
-            # upgrade begins again afterwards.
+            # End any version upgrade first. It would refuse the new entry, although the trial run of its migrations
+            # waits for that entry. The upgrade begins again afterwards.
             self._context.engine.upgrade(UpgradeEnded())
             self._context.engine.keep_time()

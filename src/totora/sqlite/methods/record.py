@@ -1,4 +1,4 @@
-"""`Record`: collects the steps of a command, within a limit of bytes."""
+"""`Record`: collects the writing statements of a command for its log entry, within a limit of bytes."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ _ENCODE: Final = msgspec.msgpack.Encoder().encode
 
 @encoded_as("totora.sqlite.methods.recording:NoRoom")
 class NoRoom(BaseException):
-    """A record has exceeded its limit. The argument is its size so far."""
+    """The log entry of a command has exceeded its size limit. The argument is its size so far."""
 
 
 class Record:
-    """The steps that a command has executed so far.
+    """The writing statements (*steps*) that a command has executed so far, which will go into its log entry.
 
     entry_bytes: the room for steps in its entry. More become `EncodedSteps`, if `limit_bytes` allows that.
     was_repeated: whether a failed statement has cost a repetition of all steps. Each later statement then gets a

@@ -22,7 +22,7 @@ SMALL_BYTES: Final = 1 << 20
 """The size of a small write. One that changes less is never refused, so that users can still delete rows."""
 
 BRIEF_NS: Final = 10_000_000
-"""The running time from which a write is checked although it looks small.
+"""The running time from which the disk space for a write is checked, although the write looks small.
 
 Statements cannot fill SQLite's cache in less, and `sqlite3` has no other sign that they have rewritten many pages.
 """
@@ -36,7 +36,9 @@ class NoSpace(TransactionLost):
 
 
 class SpaceCheck:
-    """Follows one write in the machine's thread. Create it before the first statement. Without a node, it refuses nothing.
+    """Checks that one write fits on the leader's disk, while it runs in the machine's thread.
+
+    Create it before the first statement. Without a node, it refuses nothing.
 
     first_changes: the `total_changes` of its connection before the write.
     """
@@ -45,14 +47,16 @@ class SpaceCheck:
         self._store, self._node, self._first_changes = store, node, first_changes
         self._first_wal_bytes = store.changes.wal_bytes
         self._checked_bytes = store.known_pages * PAGE_BYTES
-        """The size of the database, of the record and of a page for each changed row, when the files were last looked at."""
+        """The estimated size at the last check of the disk space: the database, the log entry, and a page for each
+        changed row.
+        """
         self._unchecked_ns = 0
         self._is_large = self._is_near_limit = False
 
     def require(
         self, record_bytes: int, spent_ns: int, writer: sqlite3.Connection, *, is_last: bool = True
     ) -> None:
-        """Raise NoSpace unless the write fits so far. A small and brief write makes no system call here.
+        """Raise NoSpace unless the write still fits on the disk. A small and brief write makes no system call here.
 
         spent_ns: how long its statements have run since the previous call.
         is_last: whether it is logged next.
@@ -70,8 +74,8 @@ class SpaceCheck:
                 needed_bytes = self._needed_bytes(writer, record_bytes, self._node.settings.segment_bytes)
                 self._is_large = needed_bytes > 0
                 if self._is_large and (disk := disk_usage()).total_bytes:  # Some file systems report no size.
-                    # Near the limit, each further statement is checked, because a commit cannot tell its client why it
-                    # has failed.
+                    # If the disk is nearly full, each further statement is checked, because a commit cannot tell its
+                    # client why it has failed.
                     self._is_near_limit = disk.free_bytes < 2 * (needed_bytes + _CACHE_BYTES)
                     if disk.free_bytes < needed_bytes:
                         raise NoSpace(
@@ -79,13 +83,16 @@ class SpaceCheck:
                             f"has only {disk.free_bytes >> 20:,} MiB free (free disk space; deletes of at most 250 "
                             "rows, including cascades and triggers, still pass)"
                         )
-        # The size is not remembered after a large write, because that write may yet be undone, and its retry must count
-        # as large too.
+        # The database's size is not remembered after a large write, because that write may yet be undone, and its retry
+        # must count as large too.
         if is_last and not self._is_large:
             self._store.known_pages = pages
 
     def _needed_bytes(self, writer: sqlite3.Connection, record_bytes: int, segment_bytes: int) -> int:
-        """The space that the write still needs after its commit, or 0 if it is small."""
+        """Estimate the disk space that the write still needs for the log, the WAL and the file.
+
+        Return 0 if it is small.
+        """
         store = self._store
         former_pages = count_used_pages(store.committed)
         added_pages = max(0, count_used_pages(writer) - former_pages)

@@ -30,7 +30,10 @@ class Watchdog:
         """Returns whether the current query must be interrupted. It is None between queries."""
         self._is_watching = False
         self._was_used = False
-        """Whether a query has begun since the last check. A busy node must not start a thread after each check."""
+        """Whether a query has begun since the last check.
+
+        The watching thread then stays, so a busy node need not restart it.
+        """
         self._thread: threading.Thread | None = None
         self._closed = threading.Event()
         self.has_interrupted = False

@@ -1,4 +1,4 @@
-"""What the text of SQL and the definitions of tables show.
+"""Analyzes the text of SQL and the definitions of tables, and defines totora's own tables.
 
 - `implicit_tables`: finds the tables that SQLite creates by itself, so that the output of `.schema` works as `tables`.
 - `layouts`: the columns of a table, the names of its rowid, and the order of its rows.

@@ -116,12 +116,12 @@ class OwnTables:
 
 
 def count_pages(connection: sqlite3.Connection) -> int:
-    """The size of the database, with the changes of the open transaction."""
+    """Return the number of pages in the database, including the changes of the open transaction."""
     return int(connection.execute(f"{OWN}PRAGMA page_count").fetchall()[0][0])
 
 
 def count_used_pages(connection: sqlite3.Connection) -> int:
-    """The size of the database without its free pages, which SQLite fills before it adds others."""
+    """Return the number of pages in the database, without the free ones, which SQLite fills before it adds others."""
     return count_pages(connection) - int(connection.execute(f"{OWN}PRAGMA freelist_count").fetchall()[0][0])
 
 

@@ -114,7 +114,10 @@ def replace_calls(sql: str, name: str, template: str) -> str:
 
 
 def calls_in(sql: str) -> set[str]:
-    """All names that may be called as a function, in lower case. The operator REGEXP calls one that SQLite lacks."""
+    """Return all names that this SQL may call as a function, in lower case.
+
+    The operator REGEXP counts as such a call.
+    """
     pairs = pairwise(tokens_of(sql))
     return {unquoted(name) for name, following in pairs if following == "(" or name == "regexp"}
 
@@ -160,15 +163,17 @@ def without_tables(sql: str, tables: Iterable[str]) -> str:
     names = statement.names & _SCHEMA_TABLES
     if not names:
         return sql
-    # A common table expression takes the place of the table. It has no schema, and has rowids only as a further column.
+    # A common table expression replaces `sqlite_master`. It cannot have the prefix `main.`, and has rowids only as a
+    # further column.
     rowids = "".join(f", rowid AS {name}" for name in ("rowid", "_rowid_") if name in statement.names)
     tokens = [token for token in _TOKEN.finditer(sql) if token.lastgroup != "comment"]
-    # Only names lose their quotes, so that a text such as '*' is not taken for a sign.
+    # Only names lose their quotes, so that a text such as '*' is not taken for an operator.
     words = [name if (name := unquoted(token[0])).isidentifier() else token[0] for token in tokens]
     edited = sql
     for at, token in reversed(list(enumerate(tokens))):
         match words[at : at + 6]:
-            # Only SQLite can tell whether `oid` is the rowid or a column of the user.
+            # Keep the prefix `main.` if the statement uses `oid`, because only SQLite can tell whether that is the
+            # rowid or a column of the user.
             case ["main", ".", table, *_] if table in names and "oid" not in statement.names:
                 edited = f"{edited[: token.start()]} {edited[tokens[at + 2].start() :]}"
                 del words[at : at + 2]
@@ -186,14 +191,18 @@ def without_tables(sql: str, tables: Iterable[str]) -> str:
                 pass
     listed = ", ".join(f"'{table}'" for table in tables)
     shown = f"FROM main.sqlite_master WHERE tbl_name NOT IN ({listed})"
-    # A hidden table makes SQLite create `sqlite_sequence`, which a plain file has only for the user's counters.
+    # Show `sqlite_sequence` only if a table of the user has AUTOINCREMENT, as in a plain file. One of totora's hidden
+    # tables always creates it.
     has_counter = f"EXISTS (SELECT 1 {shown} AND instr(lower(sql), 'autoincrement'))"
     rows = f"(SELECT *{rowids} {shown} AND (name != 'sqlite_sequence' OR {has_counter}))"
     return f"WITH {', '.join(f'{name} AS {rows}' for name in sorted(names))} {edited}"
 
 
 def select_of_columns(sql: str) -> str:
-    """A SELECT without parameters whose columns have the declared types of this statement's, also after RETURNING."""
+    """Return a SELECT without parameters whose columns have the same declared types as this statement's result.
+
+    This also works for a write with RETURNING.
+    """
     kept: list[str] = []
     outer: list[str] = []
     depth = end = 0
@@ -237,7 +246,7 @@ def changed_table(tokens: Iterable[str]) -> str | None:
 
 
 def statements_of(script: str) -> Iterator[str]:
-    """The statements of a script. A semicolon in a text, a comment or the body of a trigger does not end one."""
+    """Yield a script's statements. A semicolon in a text, a comment or the body of a trigger does not end one."""
     start = end = 0
     while semicolon := _SIMPLE_STATEMENT.match(script, end) or _next_semicolon(script, end):
         # Only `; END;` ends a trigger. Asking SQLite at each semicolon of its body would take quadratic time.
@@ -266,7 +275,7 @@ def first_line_of(script: str, offset: int) -> tuple[int, str]:
 
 
 class Statement(NamedTuple):
-    """What the text of a statement shows. Its words are in lower case.
+    """The facts that are known about a SQL statement from its text alone. All words are in lower case.
 
     names: see `names_in`.
     may_change: whether it may do more than read.
@@ -334,7 +343,7 @@ def table_of_rows(insert: str) -> str | None:
 
 
 def _outline_of(tokens: list[str]) -> Iterator[str]:
-    """The tokens without the contents of parentheses and quotes."""
+    """Yield the tokens of a statement, with placeholders for whatever is in parentheses or quotes."""
     depth = 0
     for token in tokens:
         if token == "(":
@@ -386,7 +395,7 @@ def refusals_in_command(tokens: list[str]) -> Iterator[str]:
 
 
 def unquoted(token: str) -> str:
-    """The name that a token stands for, in lower case."""
+    """Return the name that a SQL token stands for, without quotes and in lower case."""
     return _without_quotes(token).lower()
 
 

@@ -30,7 +30,10 @@ def statements_that_store(version: int) -> tuple[str, ...]:
 
 
 def move_to_header(connection: sqlite3.Connection) -> None:
-    """Move `user_version` from its table into the header of a file that is exported. Raises sqlite3.Error."""
+    """Move `user_version` from its table into the header of a file that is exported.
+
+    Raises sqlite3.Error if the file cannot be written.
+    """
     if not connection.execute(TABLE_EXISTS).fetchall():
         return
     for (version,) in connection.execute(

@@ -23,7 +23,10 @@ MODULES: Final[dict[str, tuple[str, ...]]] = {
     "rtree": _RTREE_SUFFIXES,
     "rtree_i32": _RTREE_SUFFIXES,
 }
-"""The virtual tables that keep all their data in ordinary tables, which a snapshot copies, and the suffixes of those."""
+"""The allowed modules of virtual tables, each with the name suffixes of the ordinary tables that hold its data.
+
+A snapshot copies those tables.
+"""
 
 _INDEX_SUFFIXES: Final = ("data", "idx", "segments", "segdir", "stat", *_RTREE_SUFFIXES)
 _ROWID_SUFFIXES: Final = ("content", "rowid")

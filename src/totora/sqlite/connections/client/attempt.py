@@ -35,7 +35,7 @@ ANSWER_S: Final = 5.0
 """How long a statement or a commit waits for a cluster that does not answer. A longer `timeout_s` replaces it."""
 
 CHECK_NS: Final = 1_000_000_000
-"""At this interval, a commit without an outcome checks that the cluster still answers."""
+"""While a client waits for the outcome of a commit, it checks at this interval that the cluster still answers."""
 
 APPLY_NS_MAX: Final = 3_600_000_000_000
 """How long a commit waits for its outcome while the cluster still answers.
@@ -65,7 +65,10 @@ _Stamped: TypeAlias = tuple[Sql, Stamp | None]
 
 
 class SqlCalls(MethodOwner, Protocol):
-    """What the client's side needs of a `SqlDatabase`. Without `Any`, pyright would compare the descriptors themselves."""
+    """The members of a `SqlDatabase` that a client's connection needs.
+
+    The types include `Any`, because pyright would otherwise compare the descriptors themselves.
+    """
 
     _term: int
     _uses_udp: bool
@@ -89,7 +92,10 @@ def _fitting(statements: Sequence[_Stamped]) -> list[_Stamped]:
 
 
 def backend_of(database: SqlCalls) -> Backend:
-    """Return the `Backend` of the node or client that has this database. Raises NodeStopped and ConfigurationError."""
+    """Return the `Backend` of the node or client that has this database.
+
+    Raises ConfigurationError if there is none, and NodeStopped if it has stopped.
+    """
     caller: Any = database.transact_sql._caller()
     backend: Backend = caller._backend()
     return backend
@@ -103,7 +109,7 @@ class Attempt:
     mode: the transaction's `Mode`. The next message tells the leader if it is changed.
     patient_until_ns: until when it can afford to wait for a paused transaction; see `affordable_wait_ns`.
 
-    Raises RaftError.
+    The constructor raises RaftError if the node or client is not running.
     """
 
     def __init__(self, database: SqlCalls, has_foreign_keys: bool, mode: Mode, patient_until_ns: int) -> None:
@@ -132,7 +138,7 @@ class Attempt:
         until_ns: when to give up waiting for the write lock.
         answer_s: the timeout for each reply.
 
-        Raises Lost and sqlite3.Error.
+        Raises Lost if the transaction has ended and may be repeated, and sqlite3.Error if it has failed.
         """
         now_ns = self.backend.clock.now_ns
         step = self._next_step(statements, self._wait_ns(until_ns))
@@ -171,7 +177,10 @@ class Attempt:
                 _ignore_error(self._send(Step(self._id, self._token, 0, "alive", mode=self.mode), ANSWER_S))
 
     async def answers_in(self, reply: Reply, answer_s: float) -> list[Answer]:
-        """Decode the answers of a reply, and fetch the file of a large result. Raises Lost."""
+        """Decode the statement results in the leader's reply, and download a large one.
+
+        Raises Lost if its file is gone.
+        """
         return [await fetched(self.backend, each, answer_s, self._id) for each, _ in reply.answers]
 
     def _next_step(self, statements: list[_Stamped], wait_ns: int) -> Step:

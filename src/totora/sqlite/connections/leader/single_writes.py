@@ -35,7 +35,7 @@ The client's timeout is meant for waiting, so the statement must use little of i
 
 
 class _Command(msgspec.Struct, array_like=True):
-    """A call of `_write_sql`."""
+    """The decoded command with which a connection sends one write in autocommit mode (`SqlDatabase._write_sql`)."""
 
     name: str
     sql: Sql

@@ -66,7 +66,7 @@ class TimeLimits:
         return self._pause_ns >= PAUSE_NS
 
     def _limit(self) -> tuple[int, str]:
-        """The time limit, and the setting that changes it."""
+        """Return the transaction's time limit in nanoseconds, and the name of the setting that changes it."""
         settings = self._settings
         of_schema = settings.migration_timeout_ns, "migration_timeout_s"
         usual = of_schema if self.changes_schema else (settings.command_timeout_ns, "command_timeout_s")
@@ -82,7 +82,9 @@ class TimeLimits:
         return f"{setting}, which is {limit_ns / 1e9:g} s"
 
     def is_exceeded(self) -> bool:
-        """Whether the transaction has worked beyond its time limit. A pause counts only once it has proved short."""
+        """Whether the transaction has exceeded its time limit, not counting a current wait for its client's next
+        statement.
+        """
         return self._now_ns() - self._pause_ns - self._began_ns >= self._limit()[0]
 
     def loss_in_pause(self, slacks_ns: Iterable[int]) -> str:

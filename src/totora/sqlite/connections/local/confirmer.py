@@ -39,7 +39,7 @@ WAL_PAUSE_NS: Final = 5_000_000_000
 Reads that overlap without a gap would keep SQLite from ever reusing the WAL.
 """
 HELD_WAL_BYTES: Final = 64 << 20
-"""A full WAL is reported while a reader keeps this much of it from being copied into the file."""
+"""The status reports an oversized WAL while a reader keeps at least this much of it from being checkpointed."""
 _MARK: Final = "reads.used"
 """The name of an empty file that shows that another process (a worker) has used this node for local reads.
 

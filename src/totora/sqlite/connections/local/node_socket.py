@@ -30,7 +30,10 @@ class Unusable(Exception):
 
 
 class NodeSocket:
-    """A client process's connection to the node of its host. The constructor raises Unusable and OSError."""
+    """A client process's connection to the node of its host.
+
+    The constructor raises Unusable if the node refuses or is late, and OSError if it cannot be reached.
+    """
 
     def __init__(self, directory: str) -> None:
         self.directory: Final = directory

@@ -155,7 +155,8 @@ class Pool:
     def _pause(self, why: str) -> None:
         with self._lock:
             self.disconnect()
-            # A failure during a pause is not counted, so threads that fail together count as one failure.
+            # A failure is not counted while local reads are already paused, so threads that fail together count as one
+            # failure.
             self._failures += not self.is_paused
             self._paused_until_ns = now_ns() + PAUSE_NS
             if self._failures > FAILURES_MAX:
