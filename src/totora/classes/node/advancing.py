@@ -22,7 +22,10 @@ ROUND_NS: Final = 100_000_000
 
 
 async def advance(runner: TimerRunner, duration_ns: int, check_open: Callable[[], None]) -> None:
-    """Move the time and the age of the log forward, and stop at each timer to execute it. Raises NodeStopped."""
+    """Move the time and the age of the log forward, and stop at each timer to execute it.
+
+    Raises NodeStopped if the node stops meanwhile, and ConfigurationError after `ROUNDS_MAX` such stops at timers.
+    """
     context = runner.context
     engine, applier, local, progress = context.engine, context.applier, context.local, context.progress
 
@@ -68,7 +71,8 @@ def _skip_to(runner: TimerRunner, time_ns: int) -> None:
 
 
 def client_ports(runner: TimerRunner, breakpoints: Breakpoints) -> Ports:
-    """The ports of a test's client. Its wall clock, from which `Once` takes the period, advances with the node's.
+    """Return the ports of a test's client. Its wall clock, from which `Once` takes the period, advances with the
+    node's.
 
     From now on, the node reads the wall clock at each call.
     """

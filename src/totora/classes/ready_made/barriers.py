@@ -73,7 +73,10 @@ class Barriers(LeaseHolder):
 
     @query
     def is_through(self, lease: int) -> bool:
-        """Returns True if the barrier has opened, and False if the lease has ended. Raises NotYet while processes are missing."""
+        """Return True if the barrier has opened, and False if the lease has ended.
+
+        Raises NotYet while processes are missing.
+        """
         if lease in self.waiting:
             gate = self.gates[self.waiting[lease]]
             raise not_yet(self, f"{len(gate.arrived)} of {gate.size} are there", key=lease)

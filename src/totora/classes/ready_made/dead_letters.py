@@ -92,7 +92,7 @@ class DeadLetters(Replicated):
         """Handle the end of a lease. If its job has reached the maximum number of deliveries, make it a dead letter and return
         True.
 
-        job: the job that was not done; None: the lease had no job.
+        job: the job that was not done, or None if the lease had no job.
         """
         limit = self.limits.pop(lease, None)
         if job is None or limit is None or (deliveries := self.queue.jobs[job].deliveries) < limit:
@@ -115,11 +115,14 @@ class DeadLetters(Replicated):
 
     @query
     def page(self, after: int) -> list[DeadLetter]:
-        """The next dead letters whose job ID is higher than `after`, ordered by ID. An empty list: there are no more."""
+        """Return the next dead letters whose job ID is higher than `after`, ordered by ID.
+
+        The list is empty if there are no more.
+        """
         letters = (self.letters[id] for id in self._ids.after(after))
         return list(page_of(letters, lambda letter: len(letter.value) + len(letter.reason)))
 
     @query
     def count(self) -> int:
-        """The number of dead letters."""
+        """Return the number of dead letters."""
         return len(self.letters)

@@ -158,7 +158,11 @@ class Dictionary(Replicated):
         self._plan_review()
 
     def _plan_review(self) -> None:
-        """Set when `_review_changes` runs next: at three quarters of a limit of the history, and beyond the limit."""
+        """Set the size at which the history of changes next needs attention.
+
+        At three quarters of its limit, idle watches get the current revision. Beyond the limit, old changes are
+        removed.
+        """
         count, size_bytes = CHANGES_MAX * 3 // 4 - 1, CHANGES_BYTES_MAX * 3 // 4
         self._review_count = count if len(self.changes) <= count else CHANGES_MAX
         self._review_bytes = size_bytes if self._changes_bytes <= size_bytes else CHANGES_BYTES_MAX
@@ -211,17 +215,17 @@ class Dictionary(Replicated):
 
     @query
     def latest(self) -> int:
-        """The revision of the latest change."""
+        """Return the revision of the latest change."""
         return self.revision
 
     @query
     def size(self) -> int:
-        """The number of keys."""
+        """Return the number of keys."""
         return len(self.items)
 
     @query
     def page(self, prefix: str, after: str | None = None) -> tuple[Item, ...]:
-        """The next items whose keys begin with `prefix`, ordered by key. An empty tuple: there are no more.
+        """Return the next items whose keys begin with `prefix`, ordered by key. There are none after the last page.
 
         after: the last key of the previous page; None: begin with the first key.
         """
@@ -255,7 +259,8 @@ class Dictionary(Replicated):
 
     @query
     def changes_since(self, revision: int, prefix: str = "") -> tuple[int, tuple[Item, ...]]:
-        """The next changes after `revision` whose keys begin with `prefix`, and the revision from which to continue.
+        """Return the next changes after `revision` whose keys begin with `prefix`, and the revision from which to
+        continue.
 
         Raises NotYet if there are none yet, and Compacted if the changes are no longer available or the dictionary never had this
         revision.

@@ -55,7 +55,9 @@ class Endings(Replicated):
         return True
 
     def excuse(self, job: int, lease: int, *, was_received: bool) -> bool:
-        """Record an ending that should count as no delivery. Returns False if the job has had too many, so that it counts.
+        """Record that a worker has declined a job or never received it, which should count as no delivery.
+
+        Returns False if that has happened to the job too often, so that it does count.
 
         was_received: whether the worker has got the job. Those that have not, and were waiting at the same time, count as one:
             they may have died together, whatever the job is.

@@ -13,7 +13,7 @@ from ..declaring.metadata import Waiting
 
 SIZE_BYTES_MAX: Final = 64 << 20
 PREFIX_BYTES: Final = 768
-"""The memory limit for all watched prefixes of an object, and the cost of each apart from its characters."""
+"""The memory that each watched prefix counts towards `SIZE_BYTES_MAX`, apart from its characters."""
 
 UNUSED_NS: Final = 60_000_000_000
 """A prefix may be forgotten when no watch has asked for it for this time."""
@@ -80,7 +80,7 @@ class IdlePrefixes:
             self._own.waiters.wake_watches()
 
     def skip(self, prefix: str, revision: int, latest: int) -> int:
-        """The revision, at most `latest`, up to which the prefix is known not to have changed since `revision`."""
+        """Return the revision, at most `latest`, up to which the prefix is known to be unchanged since `revision`."""
         known = self.prefixes.get(prefix)
         if known is None:
             return revision

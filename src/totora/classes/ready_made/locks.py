@@ -118,7 +118,10 @@ class Locks(LeaseHolder):
 
     @query
     def is_inside(self, lease: int) -> bool:
-        """Returns True if the process holds the lock, and False if the lease has ended. Raises NotYet while the process waits."""
+        """Return True if the process holds the lock, and False if the lease has ended.
+
+        Raises NotYet while the process waits.
+        """
         name = self.names.get(lease)
         if name is not None and lease in self.rooms[name].waiting:
             raise not_yet(self, f"{name!r} is held by others", key=lease)
@@ -127,12 +130,12 @@ class Locks(LeaseHolder):
     @query
     @in_steps
     def holders(self, name: str) -> Steps[list[Holder]]:
-        """The holders of a lock, the earliest first."""
+        """Return the holders of a lock, the earliest first."""
         return collect(self._holders(name))
 
     @query
     def next_holders(self, name: str, known: list[int]) -> list[Holder]:
-        """The holders of a lock when they have changed. Raises NotYet while they are the same.
+        """Return the holders of a lock when they have changed. Raises NotYet while they are the same.
 
         known: the tokens of the holders that the caller knows.
         """
@@ -143,7 +146,7 @@ class Locks(LeaseHolder):
 
     @query
     def page(self, after: int) -> tuple[tuple[str, Holder], ...]:
-        """The next holders of any lock whose token is higher than `after`, each with the name of its lock."""
+        """Return the next holders of any lock whose token is higher than `after`, each with the name of its lock."""
         named = ((self.names[lease], lease) for lease in self._tokens.after(after))
         holders = ((name, Holder(lease, self.rooms[name].inside[lease])) for name, lease in named)
         return tuple(page_of(holders, lambda item: len(item[0]) + len(item[1].note)))

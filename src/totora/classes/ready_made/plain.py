@@ -25,7 +25,7 @@ class Counter(Replicated):
 
     @query
     def get(self) -> int:
-        """The current value."""
+        """Return the current value."""
         return self.value
 
 
@@ -69,18 +69,18 @@ class Members(Replicated):
 
     @query
     def size(self) -> int:
-        """The number of elements."""
+        """Return the number of elements."""
         return len(self.members)
 
     @query
     @in_steps
     def all(self) -> Steps[list[bytes]]:
-        """All elements, the oldest first."""
+        """Return all elements, the oldest first."""
         return collect(self.members)
 
     @query
     def page(self, after: bytes = b"") -> tuple[bytes, ...]:
-        """The next elements in the order of their bytes, so that `after` is valid even if it was removed.
+        """Return the next elements in the order of their bytes, so that `after` is valid even if it was removed.
 
         after: the last element of the previous page; empty: begin with the first.
         """

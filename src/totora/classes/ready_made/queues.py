@@ -49,7 +49,7 @@ class Extension(Protocol):
     """An object of a later release that adds to the behaviour of a queue."""
 
     def ended(self, lease: int, job: int | None) -> bool:
-        """Handle the end of a lease, and return whether its job was affected. job: None if it had none."""
+        """Handle the end of a lease, and return whether its job was affected. `job` is None if it had none."""
         ...
 
 
@@ -229,11 +229,11 @@ class Queue(LeaseHolder):
 
     @query
     def page(self, after: int) -> tuple[Job, ...]:
-        """The next jobs whose ID is higher than `after`, ordered by ID. They wait or are taken."""
+        """Return the next jobs whose ID is higher than `after`, ordered by ID, including taken and delayed ones."""
         return tuple(page_of((self.jobs[id] for id in self._ids.after(after)), lambda job: len(job.value)))
 
     @query
     def count(self) -> Jobs:
-        """The number of jobs that wait, that workers have, and that are delayed."""
+        """Return the number of jobs that wait, that workers have, and that are delayed."""
         waiting = len(self.ready) + len(self.returned)
         return Jobs(waiting, len(self.taken), len(self.jobs) - waiting - len(self.taken))

@@ -108,7 +108,7 @@ class SetAside(Replicated):
         return self.types
 
     def next_job(self) -> int | None:
-        """The first job that the worker of the current command may be able to read."""
+        """Return the first job that the worker of the current command may be able to read."""
         if not self._groups:
             return None
         firsts = (ids.first() for readers, ids in self._groups.items() if self._reader not in readers)

@@ -57,9 +57,9 @@ SLICE_NS: Final = 5_000_000
 
 PORTION: Final = 2_048
 PORTION_NS: Final = 20_000_000
-"""If no caller waits for them, entries are applied in groups of `PORTION`, or after this time.
+"""The longest time that committed entries are collected, up to `PORTION` of them, if no caller waits for them.
 
-That costs less for each entry.
+Applying them together costs less for each entry.
 """
 
 CHUNK_BYTES: Final = 256 << 10
@@ -69,7 +69,7 @@ WARN_EVERY_NS: Final = 60_000_000_000
 
 
 class ApplyObserver(Protocol):
-    """Checks what the applier executes."""
+    """Learns of the replays, restores and checksum entries of an applier, in order to verify its state."""
 
     def is_old(self, batch: Batch) -> bool:
         """Whether the batch is older than this start of the node. Not asked again after the first that is not."""
@@ -93,7 +93,7 @@ class ApplyObserver(Protocol):
 
 
 class _Due(NamedTuple):
-    """The arguments of a call of `Applier.at`."""
+    """A callback that `Applier.at` has scheduled for when the entries up to `last_index` are applied."""
 
     last_index: LogIndex
     begin: Callable[[], None]
@@ -373,7 +373,7 @@ class Applier:
     def _step(self, steps: int) -> int:
         """Do the next work of the current stage. Returns the number of steps, or 0 if nothing can be done now."""
         if self.queries.runner.unfinished is not None:
-            # Report all steps as used, so that the unfinished query gets the rest of the slice.
+            # Report all steps as used, so that the applier stops executing entries and continues the unfinished query.
             return steps
         stage = self.progress.stage
         if isinstance(stage, InSteps):

@@ -203,7 +203,7 @@ def _leave_out(command: object) -> None:
 
 
 def payloads_of(batch: Batch) -> Iterator[Payload]:
-    """The entries of a batch: copies if they are short, and otherwise views."""
+    """Return the entries of a batch: copies if they are short, and otherwise views."""
     if batch.size_bytes > batch.count * COPIED_BYTES_MAX:
         return iter(batch.payloads())
     if batch.count == 1:

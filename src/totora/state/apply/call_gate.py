@@ -73,7 +73,10 @@ class CallGate:
         return before is None and self.unusable is not None
 
     def restrict(self, *, refusal: str | None, is_held: bool) -> None:
-        """Refuse all calls for a reason, or let them wait, because the state is in doubt. Commands are still executed."""
+        """Set whether calls are refused, or wait (`is_held`), because the state is in doubt.
+
+        With neither, they are served again. Committed commands are executed in any case.
+        """
         self.quarantine = refusal
         refusal = refusal or self.unusable
         self.refusal = refusal
@@ -94,7 +97,10 @@ class CallGate:
         self._wake()
 
     def admit(self) -> None:
-        """Check that the node can take another command or query. Raises Overloaded, Unavailable."""
+        """Check that the node can take another command or query.
+
+        Raises Unavailable if it refuses all calls, and Overloaded if too many are pending.
+        """
         if self.refusal is not None:
             raise Unavailable(self.refusal)
         if self.calls.count >= PENDING_CALLS_MAX:

@@ -36,7 +36,7 @@ PART_BATCHES: Final = 256
 """The results of this many batches are one part of a snapshot."""
 
 GRACE_NS: Final = 50_000_000
-"""How long after its timeout a query that was never woken may still get a last attempt."""
+"""The time that a query gets for a last attempt, after it has waited for a change until its timeout."""
 
 C = TypeVar("C", Query, "_Range")
 
@@ -161,7 +161,7 @@ class Calls:
 
     @property
     def earliest_ns(self) -> int:
-        """When to call `expire`, if there are calls."""
+        """The time at which `expire` must next look for timed-out calls, if any are pending."""
         return min(self._earliest_ns, self.parked.deadline_ns())
 
     def _next(self, deadline_ns: int) -> int:
@@ -175,7 +175,7 @@ class Calls:
     # -- commands
 
     def await_results(self, index: LogIndex, count: int, deadline_ns: int, deliver: Deliver) -> None:
-        """Wait for commands that are not executed yet."""
+        """Register `deliver` to get the results of `count` commands from `index` on, once they are available."""
         heappush(self._ranges, _Range(index, self._next(deadline_ns), count, deadline_ns, deliver))
         self.count += count or 1
 
@@ -248,7 +248,7 @@ class Calls:
         heappush(self._queries, query)
 
     def undefer(self) -> None:
-        """Make the deferred queries ready again, because a thread may be free."""
+        """Make the queries that wait for a thread ready again, because one may be free."""
         self.ready += self.deferred
         self.deferred.clear()
 

@@ -75,7 +75,7 @@ _DECODE: Final = msgspec.msgpack.Decoder(ChecksumEntry).decode
 
 
 def checksum_entry_in(batch: Batch) -> ChecksumEntry | None:
-    """The checksum entry in a batch, or None if it has none that this release understands."""
+    """Return the checksum entry in a batch, or None if it has none that this release understands."""
     if batch.kind != Kind.NOOP or batch.count != 1:
         return None
     try:
@@ -90,12 +90,12 @@ def pack(checksums: Mapping[str, int]) -> bytes:
 
 
 def differing_names(mine: Mapping[str, int], packed: bytes) -> list[str]:
-    """The names that have another checksum in `packed`. Names that only one program knows do not count."""
+    """Return the names that have another checksum in `packed`. Names that only one program knows do not count."""
     return differing(_unpack(packed), mine, _key)
 
 
 def has_name(packed: bytes, name: str) -> bool:
-    """Whether there is a checksum with this name."""
+    """Whether the checksums that `pack` has encoded include one with this name."""
     return _key(name) in _unpack(packed)
 
 

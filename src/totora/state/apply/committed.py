@@ -37,7 +37,10 @@ class CommittedBatches:
         self.upcoming: Final[deque[Batch]] = deque()
 
     def refill(self) -> None:
-        """Fill `upcoming`, which is empty. It stays so if nothing more is committed, or if storage must be read first."""
+        """Put the next committed batches into the empty queue `upcoming`.
+
+        It stays empty if nothing more is committed, or if storage must be read first.
+        """
         start = self._progress.first_index
         if self._is_loading or start > self.commit_index:
             return

@@ -128,11 +128,11 @@ class LocalMachine:
         self.first_rules = rules
 
     def name_of_command(self, command: object) -> str:
-        """The name of a decoded command, for messages."""
+        """Return the name of a decoded command, for messages."""
         return type(command).__name__
 
     def depth_refusal(self) -> Exception:
-        """The error for a command beyond `depth_max`."""
+        """Create the error for a command that is nested more deeply than `depth_max`."""
         return ValueError(f"the command has more than {self.depth_max} levels of nesting")
 
     def reader(self) -> EntryReader[Any]:
@@ -140,14 +140,17 @@ class LocalMachine:
         return self.commands
 
     def name_of(self, payload: bytes | memoryview) -> str:
-        """The name of a command, without its arguments."""
+        """Return the name of a command, without its arguments."""
         try:
             return self.name_of_command(self.codec.decode(payload))
         except (ValueError, MemoryError):
             return "unknown command"
 
     def runs_once(self, settings: Settings) -> bool:
-        """Whether the leader alone is to execute the machine's commands. Raises ConfigurationError."""
+        """Whether the leader alone is to execute the machine's commands.
+
+        A subclass raises ConfigurationError if its program or the settings need that, but it is not possible.
+        """
         return False
 
     def is_transactional(self, query: object) -> bool:
@@ -228,7 +231,7 @@ class LocalMachine:
         return lambda: False
 
     def may_be_refused(self, settings: Settings) -> bool:
-        """Whether `check_program` can fail on any state."""
+        """Whether `check_program` could refuse to run this program on some state."""
         return False
 
     def check_program(self, settings: Settings, fail: Fail, *, has_effects: bool = False) -> None:

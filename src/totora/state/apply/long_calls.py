@@ -15,7 +15,10 @@ DECODING: Final = object()
 """The value of `LongCalls.command` while a command is being decoded, which may run code of the user too."""
 
 CHECKS_MIN: Final = 3
-"""The event loop must be in the same call at this many checks, so that a pause of the process does not count."""
+"""A call is logged as blocking the event loop only after this many further checks have found it still running.
+
+So a pause of the whole process is not mistaken for a long call.
+"""
 
 
 class Named(Protocol):

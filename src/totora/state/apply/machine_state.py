@@ -145,7 +145,7 @@ class MachineState:
         """Called before the log is executed again on the restored state."""
 
     def restore_warnings(self) -> list[str]:
-        """What the user should know about the last restore."""
+        """Return what the user should know about the last restore."""
         return []
 
     def restore_head(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
@@ -216,7 +216,7 @@ class MachineState:
         return self.are_same(self.present_parts(), parts_of_machine(read()))
 
     def recorded_checksums(self, pieces: Iterator[bytes]) -> dict[str, int]:
-        """The checksums of a saved state that this program cannot restore, named as in `SaveJob.checksums`."""
+        """Return the checksums of a saved state that this program cannot restore, named as in `SaveJob.checksums`."""
         parts = parts_of_machine(pieces)
         return {WHOLE_SNAPSHOT: reduce(lambda checksum, part: crc32(part, checksum), parts, 0)}
 

@@ -94,9 +94,9 @@ class Migrator:
         return run.marking(self._local.migrate(before, now, recorded, is_tentative=is_tentative))
 
     def try_migrations(self, batch: Batch, run: Run) -> Steps[None]:
-        """Run the migrations as at this batch, but tell nobody that its version is in force. Raises MigrationFailed.
+        """Try the migrations to the version of this batch, without putting that version in force.
 
-        All steps must run in the thread of `run`.
+        All steps must run in the thread of `run`. Raises MigrationFailed if a migration fails.
         """
         yield from self._migrations(batch, self._time.version, run, None, is_tentative=True)
 

@@ -239,5 +239,5 @@ def parts_of(pieces: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def parts_of_machine(pieces: Iterator[bytes]) -> Iterator[bytes]:
-    """The parts of the state machine in a snapshot, whatever its version."""
+    """Return the parts of the state machine in a snapshot, whatever its version."""
     return islice(dropwhile(BETWEEN.__ne__, parts_of(pieces)), 1, None)

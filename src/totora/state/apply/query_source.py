@@ -72,7 +72,10 @@ class QuerySource(Protocol):
         ...
 
     def message_to_decode_later(self, query: bytes) -> type | None:
-        """The type of an encoded query, if only its thread may decode it. Raises ValueError, RecursionError."""
+        """Return the type of an encoded query if only its thread may decode it, or else None.
+
+        Raises ValueError or RecursionError if the query is malformed.
+        """
         ...
 
     def ask_for_client(self, ask: Callable[[object], object], query: object) -> object:

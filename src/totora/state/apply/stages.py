@@ -41,7 +41,7 @@ class Batches(Protocol):
 
 
 class BetweenBatches(Struct):
-    """The last batch has ended, and the next one has not begun."""
+    """The stage of an applier in which the last batch has ended, and the next one has not begun."""
 
 
 class InBatch(Struct):
@@ -88,7 +88,7 @@ Stage: TypeAlias = BetweenBatches | InBatch | InThread | InSteps | Lent | Restor
 BETWEEN_BATCHES: Final = BetweenBatches()
 
 READABLE: Final = BetweenBatches, InBatch, InThread
-"""The stages in which the state is that after an entry, so a query may read it."""
+"""The stages of an applier in which queries may run, because they cannot see a half-applied entry."""
 
 SUSPENDED: Final = Lent, Restoring
 """The stages in which the event loop must not use the state machine at all."""

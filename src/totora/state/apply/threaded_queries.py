@@ -57,7 +57,10 @@ KEPT_SHARE: Final = 4
 """One in this many query threads is reserved for SQL statements that resemble none of the running slow ones."""
 
 GROUP_MAX: Final = 256
-"""The most queries that a thread gets at once. It begins none after half of the time that the event loop waits."""
+"""The most queries that the event loop hands to a thread at once.
+
+The thread begins no further one after half of `WAIT_NS`, the time for which the event loop waits for it.
+"""
 
 
 class EncodedQuery(NamedTuple):
@@ -224,7 +227,10 @@ class ThreadedQueries:
     # -- running
 
     def ask_next(self) -> bool:
-        """Run the first ready queries that need a thread. Returns False if the event loop has waited its whole time."""
+        """Run the first ready queries that need a thread, and wait briefly for them.
+
+        Returns False if one is still running at the end of that wait.
+        """
         queries, passed = self._take()
         if not queries:
             return True
@@ -303,7 +309,7 @@ class ThreadedQueries:
         )
 
     def _is_within_share(self, threaded: ThreadedQuery) -> bool:
-        """Whether the query's method has threads left.
+        """Whether the slow calls of this query's method use fewer threads than one method may have.
 
         All SQL reads of connections are one method, so each text of a statement counts like a method of its own.
         """
@@ -453,7 +459,10 @@ class ThreadedQueries:
     # -- events of the applier
 
     def may_change_state(self) -> bool:
-        """Whether the applier may go on. If so, the slow queries see an earlier state from now on."""
+        """Whether commands may be applied although slow queries are running.
+
+        If so, the slow queries see an earlier state from now on.
+        """
         views = [slow.view for slow in self.slow if not slow.call.is_abandoned]
         self.do_commands_wait = any(view.is_pinned and not view.is_outdated for view in views)
         for view in () if self.do_commands_wait else views:

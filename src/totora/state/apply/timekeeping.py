@@ -51,7 +51,7 @@ T = TypeVar("T")
 
 
 def wait_ns(remaining_ns: int) -> int:
-    """How long the leader may wait before it appends an entry, if something expires in `remaining_ns`."""
+    """Return how long the leader may wait before it appends an entry, if something expires in `remaining_ns`."""
     return max(INTERVAL_MIN_NS, min(remaining_ns, max(STEP_NS, remaining_ns // STEPS)))
 
 
@@ -179,7 +179,7 @@ class MachineTime:
         return None if self._machine is None else self._call("next_deadline", self._machine.next_deadline)
 
     def step_ns(self, deadline_ns: int) -> int:
-        """How long after the last batch the leader must append another one, if something expires at this age."""
+        """Return how long after the last batch the leader must append another one, if something expires at this age."""
         step_ns = wait_ns(deadline_ns - self.age_ns)
         if self._election_ns is None:
             return step_ns
@@ -209,7 +209,7 @@ class MachineTime:
             self._log("error", "machine_failed", method=method, age_ns=self.age_ns, cause=cause)
 
     def part(self) -> bytes:
-        """The part of a snapshot with time and version."""
+        """Encode the log's clock and the version in force as a part of a snapshot."""
         clock = self._log_clock
         return msgspec.msgpack.encode((clock.term, clock.time_ns, clock.age_ns, self.version))
 

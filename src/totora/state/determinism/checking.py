@@ -29,7 +29,7 @@ class InspectedObjects(Protocol):
         ...
 
     def verified_parts(self) -> list[bytes]:
-        """Take a snapshot, check that each part can be decoded, and return the parts. Raises SnapshotFailed."""
+        """Take a snapshot, and return its parts. Raises SnapshotFailed if one cannot be encoded or decoded again."""
         ...
 
 
@@ -39,7 +39,7 @@ class CheckingSide(Protocol):
         ...
 
     def compared_state(self, replica: object) -> dict[str, object]:
-        """The attributes of an object that must be equal on all nodes."""
+        """Return the attributes of an object that must be equal on all nodes."""
         ...
 
     def is_run_once(self) -> bool:

@@ -52,7 +52,7 @@ class Deadlines:
         self._durations[name] = _Durations(self.last_ns(name), duration_ns, now)
 
     def last_ns(self, name: str) -> int:
-        """The duration of the last execution of this command, or 0 if there was none."""
+        """Return the duration of the last execution of this command, or 0 if there was none."""
         return self._durations.get(name, _UNMEASURED).last_ns
 
     def is_late(self, proposal: Proposed, position: int, name: str, now: int) -> bool:

@@ -18,7 +18,10 @@ from ...types import LogIndex
 from .pieces import OF_RECORD, is_first_piece
 
 RECORD_BYTES_MAX: Final = 128 << 20
-"""The maximum size of the steps of a transaction. Each node holds them in memory until their entry is committed."""
+"""The maximum size of the statements of a SQLite transaction.
+
+Each node holds them in memory until their entry is committed.
+"""
 
 INCOMPLETE: Final = "the chunks with its statements are incomplete"
 
@@ -66,7 +69,10 @@ class AfterPieces(bytes):
 
 
 def decode_with_steps(payload: bytes) -> tuple[Recorded, Iterable[Step]]:
-    """Decode the entry of a transaction and its statements, which may be in chunks before it. Raises ValueError."""
+    """Decode the entry of a transaction and its statements, which may be in chunks before it.
+
+    Raises ValueError if the entry is malformed, or if its chunks are incomplete.
+    """
     entry = decode_recorded(payload)
     if entry.steps_checksum is None:
         # The entry contains its statements. Any chunks before it were left by an interrupted leader, and are ignored.

@@ -46,7 +46,7 @@ RESEND_CALL_NS: Final = 2_000
 """The leader serves a client this much longer for each call that it would have to send again if interrupted."""
 
 QUICK_TIMER_NS: Final = 100_000
-"""The leader runs timers this much longer for each that it has run, before it serves the next client.
+"""Each timer that the leader has run adds this much to the time for which it runs timers before serving a client.
 
 This lets quick timers keep up with the many clients that set them.
 """
@@ -136,13 +136,18 @@ class CallOrder:
         self._ends_group: Final = ends_group
         self._is_group_ended = False
         self._overdue: Final[list[tuple[int, int, int, _Client]]] = []
-        """The clients that were due at the previous group already. They come before `line`, in the order of their proposals."""
+        """The clients that were entitled to the leader's time when it last chose proposals, and still wait.
+
+        They are served before those in `line`, in the order in which their proposals arrived.
+        """
         self._previous_share_ns = 0
         self._chosen: Final[list[_Client]] = []
         self._paused: Final[dict[int, _Client]] = {}
         self._numbers: Final = count()
         self._share_ns = 0
-        """The time that a client would have got so far if it had always waited, and all had got equal shares."""
+        """The virtual time of the fair queue: the leader's time that a client would have got so far if it had always
+        had calls waiting, and all clients had got equal shares.
+        """
         self.size = 0
 
     @property
@@ -151,7 +156,7 @@ class CallOrder:
         return bool(self._overdue or self.line)
 
     def queued(self) -> Iterator[Work]:
-        """All proposals. Those of each client are in their order."""
+        """Yield all queued proposals. Those of each client are in their order."""
         for client in self._clients.values():
             yield from client.works
 
@@ -185,7 +190,10 @@ class CallOrder:
         return group
 
     def extend_group(self, group: deque[Work]) -> bool:
-        """Add the proposals that have arrived since `take_group`. Returns whether there are any that may follow it."""
+        """Extend the proposals that `take_group` has chosen by those that have arrived since.
+
+        Returns whether any were added.
+        """
         size_before = len(group)
         next_sequences = {work.rest.session: work.rest.sequence + work.rest.count for work in group}
         earlier_clients = self._chosen.copy()
@@ -232,7 +240,7 @@ class CallOrder:
             next_sequences[proposal.session] = proposal.sequence + proposal.count
 
     def take_next(self) -> Work | None:
-        """Take the proposal before which `take_group` has stopped.
+        """Take the next proposal alone, after `take_group` has left it out because the core would not simply append it.
 
         Returns None if the next client has no proposals left, for example after `take_early`.
         """
@@ -246,7 +254,7 @@ class CallOrder:
         return None
 
     def put_back(self, works: Sequence[Work]) -> None:
-        """Return these proposals of the group to the queue, before the later ones of their clients."""
+        """Return proposals that were chosen for execution to the queue, before the later ones of their clients."""
         for work in reversed(works):
             work.end_turn()
             self._clients[work.client].works.appendleft(work)
@@ -356,7 +364,10 @@ class CallOrder:
     # -- proposals that leave without a turn
 
     def take_early(self, may_go: Callable[[Work], bool], group: Iterable[Work]) -> list[Work]:
-        """Take the proposals that need not wait for their turn, unless their client has an earlier one here or in `group`."""
+        """Take the proposals that `may_go` allows to overtake those of other clients.
+
+        None overtakes an earlier proposal of its own client, in this queue or in `group`, which is being executed.
+        """
         blocked = {work.client for work in group}
         taken: list[Work] = []
         for client in self._clients.values():
@@ -369,7 +380,7 @@ class CallOrder:
         return taken
 
     def take_all(self) -> list[Work]:
-        """Remove and return all proposals. No group may be in progress."""
+        """Remove and return all proposals. Do not call this between `take_group` and `end_group`."""
         works = list(self.queued())
         self._clients.clear()
         self.line.clear()

@@ -44,7 +44,7 @@ class CallConverter:
         self.decoded: Final = lru_cache(INTERFACES_MAX)(Interface.decode)
 
     def interface_of(self, described: bytes) -> Interface | None:
-        """Decode the interface that a client has described. Raises ProtocolError.
+        """Decode a client's description of the calls that it knows. Raises ProtocolError if that is malformed.
 
         Returns None if the client has this release, perhaps without some objects.
         """

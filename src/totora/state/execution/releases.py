@@ -79,7 +79,10 @@ class Releases:
         self._start_ends_ns = 0
 
     def ask(self) -> None:
-        """Ask for the missing interfaces. Call it from time to time, because a datagram may be lost."""
+        """Ask each peer with an unknown release which calls it understands.
+
+        Call this from time to time, because a datagram may be lost.
+        """
         for peer in self.digests:
             if not self._knows(peer):
                 self._send(peer, InterfaceReport())

@@ -24,7 +24,7 @@ SHOWN_MAX: Final = 5
 
 
 class _Period:
-    """The leader's time in one period.
+    """How much of the leader's time each client and each command has used in one period of `PERIOD_NS`.
 
     clients, commands: the nanoseconds that each has used. The program limits the number of commands.
     names: the names of the clients.
@@ -51,7 +51,7 @@ class Usage:
     def __init__(self, node: NodeId) -> None:
         self._node: Final = node
         self._periods: dict[int, _Period] = {}
-        """The recent periods, by the time divided by `PERIOD_NS`."""
+        """The use of the leader's time in each recent period. The key is the period's start divided by `PERIOD_NS`."""
 
     def add(self, spent: Spent, now: int) -> None:
         number = now // PERIOD_NS

@@ -40,7 +40,8 @@ wait for it.
 """
 
 ABSENT_NS: Final = 1_000_000_000
-"""How much longer finished calls wait if their sender has not confirmed the previous part of the proposal.
+"""How much longer the leader waits before it appends more calls of a partly appended proposal, if the sender has not
+proposed the rest again.
 
 The session table keeps only a few batches for each sender.
 """
@@ -136,13 +137,13 @@ class Waiting:
         return retries
 
     def collect_parts(self, group: deque[Work]) -> None:
-        """Move the proposals whose calls are all executed from the start of the group to `parts`."""
+        """Move the fully executed proposals from the start of `group` to `parts`, from where they are appended."""
         while group and len(group[0].items) == len(group[0].calls):
             work = group.popleft()
             self.parts.append(Part(work.rest, work.items[work.appended :]))
 
     def divide(self, work: Work, running_ns: int, *, at_once: bool) -> None:
-        """Move the finished calls of a proposal to `parts`, if they have waited long enough.
+        """Queue the executed calls of a proposal for appending, if they have waited long enough for its other calls.
 
         The job that executes the proposal may finish more calls meanwhile.
 
@@ -165,7 +166,10 @@ class Waiting:
         return now >= work.divide_ns + (ABSENT_NS if work.unconfirmed_parts else 0)
 
     def forget_parts(self) -> list[Proposed]:
-        """Stop counting `parts`, which are appended or refused. Returns their retries."""
+        """Stop counting the executed calls in `parts` as waiting, because they are appended or refused.
+
+        Returns their retries, which still need a response.
+        """
         retries: list[Proposed] = []
         for part in self.parts:
             retries += self.forget(part.proposal)
@@ -181,5 +185,5 @@ class Waiting:
         return self.forget_all(proposals)
 
     def forget_all(self, proposals: Iterable[Proposed]) -> list[Proposed]:
-        """Stop counting these proposals. Returns each of them, followed by its retries."""
+        """Stop counting these proposals as waiting. Returns each of them, followed by its retries."""
         return [each for proposal in proposals for each in (proposal, *self.forget(proposal))]

@@ -17,7 +17,7 @@ _MAY_BE_LAZY: Final = re.compile(rb"\blazy[\s\\]+(?:import|from)\b")
 
 @lru_cache(maxsize=64)
 def imports_in(source: bytes, package: str) -> frozenset[str]:
-    """The full names of what a module of this package imports, also in functions. Not all are modules."""
+    """Return the full names of what a module of this package imports, also in functions. Not all are modules."""
     found, parents = set[str](), package.split(".")
     lazy = (ast.unparse(each).removeprefix("lazy ") for each in _lazy_statements_in(source))
     for text in (source.decode(errors="replace"), *lazy):
@@ -32,7 +32,7 @@ def imports_in(source: bytes, package: str) -> frozenset[str]:
 
 @lru_cache(maxsize=64)
 def lazily_bound(source: bytes, *, postpones: bool) -> frozenset[str]:
-    """The variables of a module that a lazy import may bind. These are new in Python 3.15.
+    """Return the variables of a module that a lazy import may bind. These are new in Python 3.15.
 
     postpones: Python may also postpone the ordinary imports of this module.
     """

@@ -35,12 +35,12 @@ _NOT_FOLLOWED: Final = object()
 
 
 def fingerprint_of(classes: Iterable[type]) -> int:
-    """The fingerprint of a state machine that consists of these classes. Never 0."""
+    """Return the fingerprint of a state machine that consists of these classes. Never 0."""
     return _checksum_of(Walk(list(classes)).facts)
 
 
 def fingerprint_of_method(kind: type, name: str) -> int:
-    """The fingerprint of one method, and of the methods, functions and constants that it names. Never 0.
+    """Return the fingerprint of one method, and of the methods, functions and constants that it names. Never 0.
 
     It depends on the version of Python, so it only shows where two programs differ that are known to do so.
     """
@@ -140,13 +140,16 @@ class Walk:
             self.variables += variables
 
     def _add_parameters(self, owner: type | FunctionType, values: Mapping[str, object]) -> None:
-        """Add the constants of a definition that a function or `exec` has made, because no source shows them."""
+        """Add the constants of a class or function to the fingerprint, if a function or `exec` has created it.
+
+        No source shows their values then.
+        """
         if "<locals>" in owner.__qualname__ or not self._source_of(str(owner.__module__)):
             described = ((name, describe(value)) for name, value in values.items())
             self.facts.update(f"{owner.__qualname__} {name} {text}" for name, text in described if text)
 
     def _add_module(self, name: str) -> bool:
-        """Add the sources of a module and its imports if it is one of the user. Returns whether it is."""
+        """Add the sources of a user's module and of its imports to the fingerprint. Returns False for other modules."""
         if not self._is_of_user(name):
             return False
         waiting = {name} - self._module_names
@@ -193,7 +196,7 @@ def default_factories(kind: Any) -> list[object]:
 
 
 def _model_members(model: Any) -> dict[str, object]:
-    """The types, defaults and validators of the fields of a model, which take effect if a command creates one."""
+    """Return the types, defaults and validators of a model's fields, which take effect if a command creates one."""
     members: dict[str, object] = {}
     for name, field in model.model_fields.items():
         members[name] = field.default_factory or field.default
@@ -258,7 +261,7 @@ def globals_named(
 
 
 def describe(value: Any) -> str:
-    """Code or a constant as a text that is the same in every process. Empty for other values."""
+    """Describe code or a constant by a text that is the same in every process. Returns "" for other values."""
     kind: type = type(value)
     if kind is CodeType:
         return describe((value.co_name, value.co_code, value.co_names, value.co_consts))

@@ -28,7 +28,7 @@ def each_once(waiting: list[Any], seen: dict[int, object] | None = None) -> Iter
 
 
 def wrapped_by(value: object) -> Iterator[object]:
-    """What a decorator such as `@command` or `@property` wraps."""
+    """Yield what a decorator such as `@command` or `@property` wraps."""
     for name in _WRAPPED if hasattr(type(value), "__get__") else ():
         with suppress(AttributeError):
             member = getattr_static(value, name)
@@ -36,7 +36,7 @@ def wrapped_by(value: object) -> Iterator[object]:
 
 
 def variables_of(function: FunctionType) -> dict[str, object]:
-    """The variables of a closure."""
+    """Return the variables of a closure."""
     found: dict[str, object] = {}
     for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
         # Reading a cell raises ValueError if its variable has no value.
@@ -46,7 +46,7 @@ def variables_of(function: FunctionType) -> dict[str, object]:
 
 
 def enclosed_in(value: Any) -> Iterator[object]:
-    """What a `partial` or a function holds, such as the function that a decorator calls."""
+    """Yield what a `partial` or a function holds, such as the function that a decorator calls."""
     if type(value) is partial:
         yield from (value.func, *value.args, *value.keywords.values())
     elif type(value) is FunctionType:
@@ -59,7 +59,7 @@ def module_of(function: FunctionType) -> str:
 
 
 def codes_in(code: CodeType) -> list[CodeType]:
-    """The code, and that of its inner functions at every depth."""
+    """Return the code, and that of its inner functions at every depth."""
     return [code, *(inner for each in code.co_consts if type(each) is CodeType for inner in codes_in(each))]
 
 

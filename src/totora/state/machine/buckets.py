@@ -54,7 +54,7 @@ class Buckets(MutableMapping[str, V]):
         return key in self._buckets[crc32(key.encode()) % BUCKETS]
 
     def values_of(self, keys: Iterable[str]) -> Iterator[V]:
-        """The values of existing keys. This is faster than a call for each."""
+        """Return the values of existing keys. This is faster than a call for each."""
         buckets = self._buckets
         return (buckets[crc32(key.encode()) % BUCKETS][key] for key in keys)
 
@@ -104,14 +104,14 @@ class Buckets(MutableMapping[str, V]):
             self._buckets[number], self._shared[number] = {}, 0
 
     def shared(self) -> Buckets[V]:
-        """A copy that shares all buckets with this mapping, until one of the two changes them."""
+        """Return a copy that shares all buckets with this mapping, until one of the two changes them."""
         copy: Buckets[V] = object.__new__(Buckets)
         copy._buckets = self._buckets.copy()
         copy._shared, self._shared = bytearray(b"\1" * BUCKETS), bytearray(b"\1" * BUCKETS)
         return copy
 
     def frozen(self) -> Iterator[dict[str, V]]:
-        """The buckets with their content at this call, in order, without empty ones. Do not change them."""
+        """Return the buckets with their content at this call, in order, without empty ones. Do not change them."""
         self._shared = bytearray(b"\1" * BUCKETS)
         FROZEN_COUNT.set(FROZEN_COUNT.get() + 1)
         return _each(list(reversed(self._buckets)))

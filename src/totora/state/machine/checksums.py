@@ -70,7 +70,7 @@ def shown(name: str) -> str:
 
 
 def fingerprint(result: Any, others: Iterable[Any] = ()) -> int:
-    """A number that changes if results of this type get another encoding.
+    """Return a number that changes if results of this type get another encoding.
 
     others: the types whose records an untyped result may contain.
     """

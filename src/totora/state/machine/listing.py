@@ -58,7 +58,7 @@ def required_plugin(objects: Sequence[Listed]) -> Plugin:
 
 
 def flattened(objects: Iterable[object]) -> Iterator[Replica]:
-    """The replicated objects in a list. Raises ConfigurationError for anything else."""
+    """Yield the replicated objects in a list. Raises ConfigurationError for anything else."""
     for each in objects:
         if is_replica(each):
             yield each

@@ -166,7 +166,7 @@ def _variable_problem(hint: Any) -> str | None:
 
 
 def _parts(hint: Any) -> Iterator[Any]:
-    """An annotation and its type arguments as they are written, which `type_info` does not keep."""
+    """Yield an annotation and its type arguments as they are written, which `type_info` does not keep."""
     yield hint
     for inner in get_args(hint):
         yield from _parts(inner)

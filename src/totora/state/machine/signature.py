@@ -101,7 +101,7 @@ class Described(Protocol):
 
 
 def signature_of(machine: object) -> Signature:
-    """The signature of a state machine or its class, from the annotations of `apply` and `query`."""
+    """Return the signature of a state machine or its class, from the annotations of `apply` and `query`."""
     kind = machine if isinstance(machine, type) else type(machine)
     methods: Described | None = getattr(kind, "__totora_methods__", None)
     if methods is not None:
@@ -152,7 +152,7 @@ def index_parameter(machine: Any, *, follow_wrapped: bool = True) -> Parameter |
 
 
 def _declared_version(command: Any) -> int:
-    """The latest version that `evolved` names in the type of the commands."""
+    """Return the latest version that `evolved` names in the type of the commands."""
     try:
         return max(schema_of(command).versions)
     except ConfigurationError:  # The codec reports this error, unless `entry_type` replaces the annotation.
@@ -160,7 +160,8 @@ def _declared_version(command: Any) -> int:
 
 
 def versions_of(command: Any, name: str) -> dict[type, int]:
-    """The command types that declare a later version than 1, for example with `since: ClassVar[int] = 2`, and these versions.
+    """Return the command types that declare a later version than 1, for example with `since: ClassVar[int] = 2`, and
+    these versions.
 
     name: the name of the class variable.
     """
@@ -169,7 +170,7 @@ def versions_of(command: Any, name: str) -> dict[type, int]:
 
 
 def _annotated(kind: type, name: str, without: Parameter | None = None) -> tuple[Annotation, Annotation]:
-    """The types of the argument and the result of a method.
+    """Return the types of the argument and the result of a method.
 
     without: a parameter that is not that argument.
     """

@@ -65,7 +65,10 @@ class Calling(Protocol):
     def prepare_direct(
         self, call: Call[..., R], args: Sequence[object], kwargs: Mapping[str, object]
     ) -> Callable[[], R]:
-        """A function that executes the call here. `Call.direct` calls it, so that recursive methods need fewer frames."""
+        """Return a function that executes the call here.
+
+        `Call.direct` calls it, so that recursive methods need fewer frames.
+        """
         ...
 
 

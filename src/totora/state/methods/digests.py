@@ -81,7 +81,7 @@ def _rank(value: Any) -> bytes:
 
 
 def sorted_copy(value: Any, assign: SetField) -> Any:
-    """A copy with sorted dictionaries, and sorted sequences in place of sets. What was hashable still is."""
+    """Return a copy with sorted dictionaries, and sorted sequences in place of sets. What was hashable still is."""
     if isinstance(value, Enum):
         return value
     sort = partial(sorted_copy, assign=assign)
@@ -98,7 +98,7 @@ def sorted_copy(value: Any, assign: SetField) -> Any:
 
 
 def _canonical(value: Any) -> Any:
-    """A decoded value with sorted dictionaries, without `model_fields_set`, and with 1 in place of 1.0."""
+    """Return a decoded value with sorted dictionaries, without `model_fields_set`, and with 1 in place of 1.0."""
     if type(value) is dict:
         items = (
             (encode(_canonical(key)), _canonical(inner)) for key, inner in value.items() if key != UNSET_KEY
@@ -110,7 +110,7 @@ def _canonical(value: Any) -> Any:
 
 
 def overlap(first: bytes, retry: bytes) -> bool:
-    """Whether two calls share a fingerprint or a digest."""
+    """Whether a call with an idempotency key is a retry of the first: their concatenated digests have one in common."""
     size = FINGERPRINT_BYTES
     known, given = ({each[at : at + size] for at in range(0, len(each), size)} for each in (first, retry))
     return bool(known & given)

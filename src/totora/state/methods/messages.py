@@ -23,12 +23,15 @@ from .method import Method
 
 
 def declaring_class(kind: type, method: Method[..., Any]) -> type:
-    """The class or base class whose body has the method."""
+    """Return the class or base class whose body has the method."""
     return next(base for base in kind.__mro__ if vars(base).get(method.name) is method)
 
 
 def hints_of(kind: type, method: Method[..., Any]) -> dict[str, Any]:
-    """The annotations of a method, with the type arguments of this class. Raises ConfigurationError for an unusable one."""
+    """Return the annotations of a method, with the type arguments of this class.
+
+    Raises ConfigurationError for an unusable one.
+    """
     label = f"{kind.__name__}.{method.name}"
     hints = resolved(method.function, label)
     type_arguments = arguments(kind, declaring_class(kind, method))
@@ -41,7 +44,9 @@ def hints_of(kind: type, method: Method[..., Any]) -> dict[str, Any]:
 
 
 def message_of(kind: type, method: Method[..., Any], tag: str, hints: Mapping[str, Any]) -> type:
-    """Return the struct type for the calls of a method, which is created once. Raises ConfigurationError.
+    """Return the struct type for the calls of a method, which is created once.
+
+    Raises ConfigurationError if the parameters cannot be encoded.
 
     hints: the method's annotations, from `hints_of`.
     """

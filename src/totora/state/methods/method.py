@@ -155,6 +155,6 @@ def query(function: Callable[..., Any] | None = None, /) -> Any:
 
 
 def methods_of(kind: type) -> Iterator[Method[..., Any]]:
-    """The commands and queries of a class and its bases."""
+    """Return the commands and queries of a class and its bases."""
     members = {name: member for base in reversed(kind.__mro__) for name, member in vars(base).items()}
     return (member for member in members.values() if isinstance(member, Method))

@@ -22,11 +22,11 @@ OUTCOMES_BYTES_MAX: Final = 64 << 20
 """The limits of idempotency keys. They decide the effect of entries, so other values need a new feature level."""
 
 EXPIRED_MAX: Final = 8
-"""The number of expired keys that a new key removes."""
+"""The most expired idempotency keys that are removed when a new key is stored."""
 
 
 def result_schema(returns: Any) -> Schema:
-    """The schema of a result. Its annotation need not be one that msgspec supports."""
+    """Return the schema of a result. Its annotation need not be one that msgspec supports."""
     try:
         is_supported = bool(types_in(returns))
     except NameError:
@@ -35,7 +35,7 @@ def result_schema(returns: Any) -> Schema:
 
 
 def query_schema(message: type) -> Schema:
-    """The schema of the arguments of a query."""
+    """Return the schema of the arguments of a query."""
     try:
         return result_schema(message)
     except ConfigurationError:
@@ -65,7 +65,10 @@ def result_translation(schema: Schema) -> ToStored:
 
 
 def read_result(values: bytes, written: bytes, read: bytes) -> bytes:
-    """Convert the `Results.values` of one call between two encoded schemas. An empty one is unknown. Raises Mismatch."""
+    """Convert the encoded result of one call from the schema `written` to the schema `read`.
+
+    The result stays unchanged if a schema is empty, which means unknown. Raises Mismatch if the two do not fit.
+    """
     if not written or not read or written == read:
         return values
     matching = matching_of(written, read, Purpose.RESULT)

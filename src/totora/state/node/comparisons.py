@@ -54,7 +54,10 @@ class Comparisons:
         self._is_busy = False
 
     def request(self, deadline_ns: int, resolve: Callable[[str | RaftError | None], None]) -> None:
-        """Begin a comparison of all members. Raises ConfigurationError, Unavailable.
+        """Begin to compare the states of all members.
+
+        Raises ConfigurationError if the state machine cannot be compared, and Unavailable if this node is not the
+        leader or another comparison is running.
 
         resolve: gets None if all members agree, and otherwise a sentence about the difference, or an error.
         """
@@ -133,7 +136,7 @@ class Comparisons:
         return None
 
     def _is_decided(self, request: _Request) -> bool:
-        """Whether the operator can get the answer now.
+        """Whether the outcome of the requested comparison can be reported to the operator now.
 
         A difference is held back for an election timeout. Two members may differ before the third has reported, and
         only that report shows which of them is wrong.
@@ -171,7 +174,10 @@ class Comparisons:
 
 
 def _snapshot_difference(views: Mapping[NodeId, StateView]) -> str | RaftError | None:
-    """Return a sentence if machines in memory have different snapshots. That proves no fault, so no node acts on it."""
+    """Describe how the members' snapshots of a machine in memory differ, or return None if they do not.
+
+    Returns an error if a member reports no checksum. A difference proves no fault, so no node acts on it.
+    """
     groups: dict[int, list[NodeId]] = {}
     for id, view in views.items():
         if not view.snapshot_checksum:

@@ -20,7 +20,7 @@ class NodeSide(Protocol):
     """What a node needs to run a kind of state machine."""
 
     def check(self, machine: object, objects: object | None, settings: Settings) -> None:
-        """Refuse a program before anything is opened. Raises ConfigurationError.
+        """Check the program before anything is opened, and raise ConfigurationError if a node cannot run it.
 
         objects: those that the node will bind, or None if it binds none.
         """

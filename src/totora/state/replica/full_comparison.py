@@ -81,7 +81,7 @@ class FullComparison:
 
     @property
     def _members(self) -> list[NodeId]:
-        """All members, except those with a release of totora that cannot be asked."""
+        """All members, except those whose release of totora is too old to report on its state."""
         raft = self._context.raft
         ids = (member.id for member in raft.configuration.members)
         return sorted(id for id in ids if id == raft.id or raft.rules_known.get(id, Rule.MARKS) >= Rule.MARKS)

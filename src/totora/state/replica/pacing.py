@@ -14,18 +14,26 @@ from ..apply.progress import Progress
 
 REST_FACTOR: Final = 2
 REST_NS_MAX: Final = 100_000_000
-"""A paced save rests `REST_FACTOR` times as long as its last group of pieces has taken, but at most for this time."""
+"""The longest pause that a snapshot or checkpoint makes to let commands run.
+
+Below this limit, it pauses `REST_FACTOR` times as long as its last group of chunks has taken.
+"""
 
 IDLE_NS: Final = 100_000_000
-"""A node counts as idle after this time without a command."""
+"""After this time without a command, a node counts as idle, and saves its state at full speed."""
 
 ASKED_NS: Final = 2_000_000_000
-"""How long saves run at full speed after a request for reports. A member that awaits a comparison asks more often."""
+"""How long the state is saved without pauses after a member has asked for the outcome of a comparison.
+
+A member that still waits asks again within this time.
+"""
 
 HURRIED_SHARE: Final = 1 / 3
-"""A save runs at full speed once only this share of its initial distance to the next snapshot is left.
+"""The point from which a running save of the state no longer pauses for commands.
 
-If it were still running then, that snapshot would cancel it or be left out.
+That is when only this share is left of the bytes or the time that remained until the next snapshot at its start.
+
+If the save were still running when that snapshot is due, the snapshot would cancel it or be left out.
 """
 
 DISPLACED_MAX: Final = 2
@@ -61,7 +69,7 @@ class Pacing:
         self._asked_until_ns = self._clock.now_ns() + ASKED_NS
 
     def gives_way(self) -> bool:
-        """Return whether the present save should rest before its next group."""
+        """Return whether the running save of the state should pause before its next chunks, to let commands run."""
         progress, now_ns = self._progress, self._clock.now_ns()
         if (index := max(progress.command_index, progress.changed_index)) > self._index:
             self._index, self._busy_until_ns = index, now_ns + IDLE_NS

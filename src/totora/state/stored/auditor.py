@@ -222,7 +222,10 @@ class StoredAuditor(Auditor):
         return self._new_index < NUMBER_MAX
 
     def admit(self, batch: Batch) -> bool:
-        """Whether the machine may get these commands now. Otherwise the applier is woken later."""
+        """Return whether the stored machine may execute this batch now. Otherwise the applier is woken later.
+
+        Commands from before this start may have to wait for a member's data, or until their replay is recorded on disk.
+        """
         self.reached(batch)
         if self.is_new(batch) or self._is_judged:
             return True
@@ -315,12 +318,14 @@ class StoredAuditor(Auditor):
         return max(self._first_index, last_index if own_index is None else min(own_index, last_index))
 
     def _better_members(self) -> dict[NodeId, StateReport]:
-        """The connected members whose data is trusted at the first command for which this node's data is not."""
+        """Return the connected members whose data is trusted at the first command for which this node's data is not."""
         return better_members(self.reports.in_service, self._first_index)
 
     @property
     def _sees_original(self) -> bool:
-        """Whether one of the `_better_members` has no replay in its data, so that a comparison with it decides."""
+        """Whether a connected member has only trusted data, so that a comparison with it can confirm this node's
+        replay.
+        """
         return not all(map(is_flagged, self._better_members().values()))
 
     def _is_own_at_member(self, index: LogIndex) -> bool:
@@ -412,7 +417,7 @@ class StoredAuditor(Auditor):
             progress.digests.forget(progress.replayed_index + 1)
 
     def _awaits_results(self) -> bool:
-        """Whether the log may still get results that the unchecked commands must be compared with."""
+        """Whether the leader may still log results with which this node must compare its re-executed commands."""
         context, raft, progress = self._context, self._context.raft, self._progress
         is_own = self._history.is_own(self._history.unchecked_index)
         if raft.leader_id is None:

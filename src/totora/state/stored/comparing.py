@@ -21,7 +21,10 @@ from .history import History
 from .state import CONTENT_CODE, NAMES
 
 PAUSE_FACTOR: Final = 50
-"""Regular comparisons are this many times their duration apart. That is 2 % of the time, which leaves room for slower members."""
+"""The pause between regular comparisons of stored data is at least this many times the duration of the last one.
+
+They then take about 2 % of the time at most, which leaves room for slower members.
+"""
 
 
 class StoredComparer(Comparer):

@@ -80,7 +80,9 @@ class _HookNotRun(ConfigurationError):
 
 
 class StoredData:
-    """A stored machine, with a default for each optional method. All methods must run in one thread.
+    """Calls a stored machine, with a default for each optional method.
+
+    Use it in the machine's thread, except where a method or an attribute says otherwise.
 
     opened_index: `applied_index` when the data was last opened or restored.
     passed_index: the machine needs no command up to this one: the data had it then, or it is known to have failed.
@@ -116,7 +118,7 @@ class StoredData:
         self._forgotten_index: LogIndex = 0
         self._succeeded_index: LogIndex = 0
         self._reading: object = None
-        """The iterator of the machine that is being read."""
+        """The iterator that the machine's `snapshot` or `content` has returned, until `end_reading` closes it."""
         self.opened_index: LogIndex = 0
         self.passed_index: LogIndex = 0
         self.failed: FailedCommands | None = None
@@ -341,7 +343,7 @@ class StoredData:
         return any(_stops_node(each, judge) for each in _causes(error))
 
     def recall(self, first_index: LogIndex, count: int) -> Sequence[object] | None:
-        """The outcomes of a batch that the data includes, or None if the machine has not kept all of them.
+        """Return the outcomes of a batch that the data includes, or None if the machine has not kept all of them.
 
         Raises the errors of the machine.
         """
@@ -374,7 +376,7 @@ class StoredData:
         return self._reading
 
     def end_reading(self) -> None:
-        """Close the last iterator, which may hold a transaction or a file."""
+        """Close the last iterator of `snapshot` or `content`, which may hold a transaction or a file."""
         iterator, self._reading = self._reading, None
         if isinstance(iterator, stored.Closable):
             iterator.close()
@@ -389,7 +391,9 @@ class StoredData:
         self._replace(self._hooks.reopen)
 
     def restore(self, parts: Iterator[bytes], saved_index: LogIndex) -> None:
-        """Replace the data with the parts of a snapshot. Raises the errors of the machine, and ConfigurationError.
+        """Replace the data with the parts of a snapshot.
+
+        Raises the errors of the machine, and ConfigurationError if it then has another index than `saved_index`.
 
         saved_index: the machine's `applied_index` when the parts were made.
         """

@@ -40,7 +40,7 @@ class EngineCheck:
         self._scripts = scripts
         self._node, self._raft, self._engine = node, node.engine.raft, engine
         self._announced: tuple[Term, frozenset[NodeId]] = 0, frozenset()
-        """The term of the last announcement, and the members that have been connected since."""
+        """The term in which this leader last logged its database engine, and the members connected ever since."""
         self._difference: str | None = None
         self._difference_term: Term = 0
         self.foreign_term: Term = 0

@@ -9,7 +9,7 @@ from ...errors import LocalFailure
 
 _OF_DRIVERS: Final = frozenset(("DatabaseError", "InterfaceError"))
 _OF_THE_DATA: Final = frozenset(("IntegrityError", "DataError"))
-"""Names of the classes that PEP 249 prescribes for all database drivers."""
+"""The names of the errors of PEP 249 that a command's own data causes, so that they are no failure of the storage."""
 
 
 @encoded_as("totora.raft.state.stored.failures:UnrepeatableRecord")

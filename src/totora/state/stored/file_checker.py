@@ -106,7 +106,7 @@ class FileChecker:
             end()
 
     def _answer(self, number: int, unfinished: str | None = None) -> None:
-        """Answer the callers of a check.
+        """Report the outcome of a check of the file to those who have requested it.
 
         number: see `FileCheck`.
         unfinished: why the check has no result.

@@ -31,10 +31,10 @@ OF_SQLITE: Final = ("__totora__", "__totora_target__")
 """What a wrapper must pass on for a `SqliteMachine` with methods, beside its `SqliteHooks`."""
 
 _SHARED: Final = ("apply", "query", "use_version")
-"""The methods that machines in memory have too."""
+"""The methods of a stored machine that machines in memory have too."""
 
 _ITERATED: Final = ("snapshot", "content")
-"""The methods that may be generators."""
+"""The methods of a stored machine that may be generators."""
 
 _NEEDS: Final = (
     ("keep_results", "kept_results"),

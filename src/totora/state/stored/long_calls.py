@@ -55,7 +55,10 @@ class StoredLongCalls:
         return self._progress.applied_index + 1
 
     def problem(self) -> str | None:
-        """The end of a sentence about a long call for which commands wait. It may be called from any thread."""
+        """Describe a long call for which commands wait, as words to follow "node N", or return None if there is none.
+
+        Any thread may call this.
+        """
         if (call := self._call) is None:
             return None
         do_entries_wait = self._progress.applied_index < self._raft.commit_index

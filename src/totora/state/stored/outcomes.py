@@ -47,7 +47,7 @@ class BatchOutcomes:
         self._returned_bytes = 0
         self._kept_bytes = 0
         self._replaced: dict[int, _Replaced] = {}
-        """The outcomes that are not kept, by their positions."""
+        """The outcomes that are too large to keep for repeated requests, by their positions in the batch."""
 
     def add(self, outcome: object) -> None:
         if type(outcome) in _SMALL_TYPES:

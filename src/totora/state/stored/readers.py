@@ -13,7 +13,10 @@ class QueryGroup(Protocol):
     """Queries that one thread runs in a row. They share a state, so all must be ready before the first begins."""
 
     def run(self, method: Callable[[object], T], query: object) -> T:
-        """Call a method, which sees one committed state of the data. Raises its errors, and CallInterrupted."""
+        """Call `method` with a query, on one committed state of the data.
+
+        Raises its errors, and CallInterrupted if the query is interrupted.
+        """
         ...
 
     def close(self) -> None: ...

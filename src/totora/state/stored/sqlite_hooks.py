@@ -63,6 +63,9 @@ NO_HOOKS: Final = SqliteHooks(
 
 
 def hooks_of(machine: object) -> SqliteHooks:
-    """Return the hooks of a `SqliteMachine` or of its wrapper, or else `NO_HOOKS`. Raises ConfigurationError."""
+    """Return the hooks of a `SqliteMachine` or of its wrapper, or else `NO_HOOKS`.
+
+    Raises ConfigurationError if the machine's migration scripts or its limits for query threads are invalid.
+    """
     get_hooks: Callable[[], SqliteHooks] | None = getattr(machine, "__totora_hooks__", None)
     return NO_HOOKS if get_hooks is None else get_hooks()

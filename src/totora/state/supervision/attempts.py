@@ -24,9 +24,9 @@ CALLS_MAX: Final = 32
 """How many calls that have ended the process or the leadership are remembered."""
 
 SHORT_NOTED_MAX: Final = 64
-"""How many short commands at the beginning of a leadership are noted in the file, which costs a system call each.
+"""How many short commands at the start of a leadership are noted in the file that names the cause of a crash.
 
-If the previous process may have ended during a call, all of them are.
+Each note costs a system call. If the previous process may have ended during a call, all of them are noted.
 """
 
 _MIGRATION: Final = 1 << 63
@@ -43,11 +43,11 @@ _CURRENT: Final = struct.Struct("<QQ112s")
 _ENDED: Final = struct.Struct("<QQQ")
 _NO_CALL: Final = bytes(16)
 _UNNAMED: Final = struct.pack("<QQ", 1, 0)
-"""The content of the file that says that an unnamed short command may be running, in place of `_NO_CALL`."""
+"""The crash note which says that a short command may be running, without naming it."""
 
 
 def why_blocking(name: str) -> str:
-    """The message for a call that is refused because it keeps blocking the event loop."""
+    """Return the message for a call that is refused because it keeps blocking the event loop."""
     return (
         f"{name} has blocked the event loop of a leader {ENDS_MAX} times until it lost its leadership, so this call "
         "is not executed again, and has had no effect. It probably holds the interpreter's lock in one long "
@@ -81,9 +81,9 @@ class Attempts:
         self._until_index: LogIndex = 0
         """The file names the call with the largest changes (`largest`) at least until this entry is committed."""
         self._idle = _NO_CALL
-        """What the file should contain while `running` and `largest` are None."""
+        """What the file that names the cause of a crash should contain while it has no call to name."""
         self._noted = _NO_CALL
-        """The note that was last written to the file."""
+        """What was last written to the file that names the running call in case of a crash."""
         self._short_calls = 0
         first, number, name = _CURRENT.unpack_from(self._memory)
         self._notes_all: Final = bool(first or number)
@@ -124,7 +124,9 @@ class Attempts:
     def begin(
         self, call: Call, name: str, *, is_short: bool = False, refuse_blocker: RefuseBlocker | None = None
     ) -> None:
-        """Note that code of the user is about to run for this call. Raises CommandInterrupted if it must not.
+        """Note that code of the user is about to run for this call.
+
+        Raises CommandInterrupted if the call has already ended the process or the leadership `ENDS_MAX` times.
 
         refuse_blocker: makes that error for a call that keeps blocking the event loop, in place of the usual one.
         """
@@ -146,9 +148,10 @@ class Attempts:
             self._write()
 
     def begin_migrations(self, program: int, version: int) -> None:
-        """Note that the migrations to this version are about to run. Raises MigrationFailed if they must not.
+        """Note that the migrations to this version are about to run.
 
-        The count then starts again, because only an operator repeats a failed attempt.
+        Raises MigrationFailed if the process has ended `ENDS_MAX` times during them. That count then starts again,
+        because only an operator repeats a failed attempt.
         """
         call = program % _MIGRATION + _MIGRATION, version
         try:
@@ -175,19 +178,22 @@ class Attempts:
             self._write()
 
     def end(self) -> None:
-        """Note in the file that no call is running."""
+        """Note that no call is running, in the file from which a start learns which call may have caused a crash."""
         self.running = None
         self._write()
 
     def committed(self, index: LogIndex) -> None:
-        """Stop naming the call with the largest changes in the file, now that the log is committed up to `index`."""
+        """Stop noting the call with the largest changes as the suspect for a crash, if it is committed by `index`."""
         if self.largest is not None and index >= self._until_index:
             self.largest = None
             self._largest_bytes = 0
             self._write()
 
     def stop(self, cause: BaseException | None) -> None:
-        """Finish the file when the node stops. It keeps naming a call only if that call may have caused the stop."""
+        """Finish the crash note when the node stops.
+
+        It keeps naming a call only if that call may have caused the stop.
+        """
         if not isinstance(cause, MemoryError | StorageError):
             self.largest = None
             self._idle = _NO_CALL

@@ -116,18 +116,21 @@ class Supervisor:
         return max((call.abandoned_ns for call in self.calls), default=0)
 
     def problems(self) -> list[str]:
-        """Describe each call that harms other calls, as the end of a sentence. Any thread may call this."""
+        """Describe each call that blocks others or keeps an abandoned thread, in words to follow "node N".
+
+        Any thread may call this.
+        """
         return list(filter(None, (call.problem() for call in list(self.calls))))
 
     def was_paused(self, ran_ns: Callable[[], int]) -> bool:
-        """Whether a late tick follows a pause of the whole process.
+        """Whether a periodic check of a call is late because the whole process was paused, and not because it was busy.
 
         ran_ns: a stopwatch from the tick before.
         """
         return ran_ns() < 2 * self.tick_ns  # The process may have run for one tick before a pause.
 
     def take_thread(self) -> CallThread | None:
-        """An idle thread, or a new one, or None if the node has no threads for calls."""
+        """Return an idle thread, or a new one, or None if the node has no threads for calls."""
         if self._idle:
             return self._idle.pop()
         return None if self.ports.calls is None else self.ports.calls.new()
@@ -195,7 +198,7 @@ class SupervisedCall:
         return self.age_ns - self._abandoned_at_age_ns if self.is_abandoned else 0
 
     def place(self) -> str:
-        """The line of code that the thread executes, for messages."""
+        """Return the line of code that the thread executes, for messages."""
         return "totora" if self._thread is None else self._thread.place()
 
     def run(self, job: Callable[[], None], wait_ns: int = WAIT_NS) -> bool:
@@ -235,7 +238,10 @@ class SupervisedCall:
         self._watch = _Watch(terms, Naming(self._clock, self._supervisor.log), self._arm(terms))
 
     def abandon(self) -> None:
-        """Give the call up, because its outcome is not needed. From now on, it can have no effect."""
+        """Give the call up, because its outcome is not needed.
+
+        Its thread is not killed. If totora guards the state, its next access to that raises CallInterrupted.
+        """
         if not self.is_abandoned:
             self._look()
             self._abandoned_at_age_ns = self.age_ns
@@ -257,7 +263,7 @@ class SupervisedCall:
         self.free_worker()
 
     def free_worker(self) -> None:
-        """Let a worker continue that waits in `call`."""
+        """Close the call's thread, so that a worker thread which waits for it in `call` can continue."""
         if self._thread is not None:
             self._thread.close()
 

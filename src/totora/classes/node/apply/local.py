@@ -94,7 +94,9 @@ class LocalObjects(LocalMachine):
         return self.objects.program.kept.reader(self.commands)
 
     def release(self) -> tuple[str | None, tuple[str, ...]]:
-        """A short hash of this release and the stored names that it lacks, for `release` and `lacks` of the status."""
+        """Return a short hash of this release and the stored names that it lacks, for `release` and `lacks` of the
+        status.
+        """
         name = (self.program ^ self.codec.types.stored_digest) & 0xFFFFFFFF
         return f"{name:08x}", self.objects.program.usability.lacked
 
@@ -171,7 +173,7 @@ class LocalObjects(LocalMachine):
         return self.objects.group.lost_changes.describe()
 
     def set_aside(self) -> tuple[int, int]:
-        """The numbers of timers and of jobs that wait for another release."""
+        """Return the numbers of timers and of jobs that wait for another release."""
         jobs = (len(each.jobs) for each in self.objects.objects.values() if isinstance(each, SetAside))
         return len(self.objects.timers.ids_set_aside), sum(jobs)
 
@@ -226,7 +228,10 @@ class LocalObjects(LocalMachine):
 
 
 def runs_once(objects: Objects, settings: Settings) -> bool:
-    """Whether the leader alone is to execute the commands of this program. Raises ConfigurationError."""
+    """Whether the leader alone is to execute the commands of this program.
+
+    Raises ConfigurationError if `execute_on` or a unique index needs that, but every node must execute them.
+    """
     plain = objects.program.plain_classes
     if plain and settings.execute_on == "leader":
         raise ConfigurationError(

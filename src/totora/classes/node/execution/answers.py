@@ -38,7 +38,7 @@ class Answers:
                 self.batches[first_index] = term, part.items
 
     def take(self, index: LogIndex, term: Term) -> list[object] | None:
-        """The outcomes of the batch that begins with this entry.
+        """Return the outcomes of the batch that begins with this entry.
 
         Returns None if they are known only when it is applied.
         """

@@ -136,7 +136,7 @@ class Executor(Observer):
 
     @property
     def is_busy(self) -> bool:
-        """Whether a job runs or effects are being appended. A change of the leader would then discard long work."""
+        """Whether commands run or their changes are being appended. A change of the leader would discard that work."""
         return self._runner.running is not None or self._appender.appending is not None
 
     @property
@@ -409,7 +409,7 @@ class Executor(Observer):
         return True
 
     def _begin_appending(self, stage: Executing) -> bool:
-        """Give the appender the calls of the group that have been executed. Returns whether it has got any."""
+        """Begin to append the calls that have been executed, with their changes. Returns whether it has begun."""
         first = stage.group[0]
         if len(first.items) == first.appended:
             return False
@@ -455,7 +455,7 @@ class Executor(Observer):
         return basis, self._context.progress.restore_count
 
     def _prepare_state(self) -> Ready | Executing | None:
-        """Move towards a stage with a usable state, and return it.
+        """Set up the private state on which the leader executes commands, and return the stage that has it.
 
         Returns None if the state after the last command is not known yet.
         """

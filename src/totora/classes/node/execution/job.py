@@ -157,11 +157,14 @@ class Job:
             self.spent.append(Spent(work, self._command, duration_ns))
 
     def spent_until(self, now: int) -> list[Spent]:
-        """The durations of the calls so far, including that of the call that is still running."""
+        """Return the durations of the calls so far, including that of the call that is still running."""
         return [*self.spent, Spent(self._work, self._command, now - self._began_ns)]
 
     def _refuse_if_late(self, name: str) -> bool:
-        """Return whether the call is refused, and count it then. A call that was interrupted keeps that error."""
+        """Return whether the current call is too close to its timeout to begin, and count it if so.
+
+        A call that has hit the time limit of commands keeps that error instead.
+        """
         work = self._work
         if self._began_ns < work.safe_ns or self._position in work.failures:
             return False
@@ -211,7 +214,7 @@ class Job:
 
 
 def refuse_blocker(attempts: Attempts, call: Call, name: str) -> CommandInterrupted:
-    """The error for a call that keeps blocking the event loop.
+    """Return the error for a call that keeps blocking the event loop.
 
     A timer has no caller to tell, so it is only postponed.
     """

@@ -165,7 +165,7 @@ class LeaderMigration:
             self._context.engine.upgrade(UpgradeBegun(allows_reads=True))
 
     def review(self) -> None:
-        """Take the next step, if the thread has ended."""
+        """Append the migrations' changes or failure once their thread has ended, or give up an outdated attempt."""
         self._allow_reads()
         self._give_up_if_outdated()
         if self.is_over or self._call is not None or self._is_soon:

@@ -22,7 +22,7 @@ class ShortCommands:
         self._short: Final = {name for name, role in roles.items() if role in (Role.JOB, Role.OTHER)}
 
     def include(self, names: set[str]) -> bool:
-        """Whether all these commands are short."""
+        """Whether all these commands are quick enough to run on the event loop."""
         for name in self._unread.keys() & names:
             if is_short(self._unread.pop(name)):
                 self._short.add(name)

@@ -34,7 +34,10 @@ The leader's private copy of the state is valid only while all stay the same.
 
 
 class NoState(Struct):
-    """The stage without a state: this node does not lead, has had nothing to execute, or has just dropped its state."""
+    """The stage in which the executor has no private copy of the state to execute commands on.
+
+    This node does not lead, has had nothing to execute, or has just dropped that copy.
+    """
 
     origin: ClassVar[None] = None
     group: ClassVar[tuple[()]] = ()

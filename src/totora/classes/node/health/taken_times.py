@@ -23,6 +23,9 @@ class TakenTimes:
         self._since_ns = {lease: known.get(lease, now_ns) for lease in islice(taken, TRACKED_MAX)}
 
     def longest_ns(self, taken: Mapping[int, int], now_ns: int) -> int:
-        """The age of the oldest delivery, or 0 if there is none. This changes nothing, so any thread may call it."""
+        """Return the age of the oldest delivery, or 0 if there is none.
+
+        This changes nothing, so any thread may call it.
+        """
         ages_ns = (now_ns - since_ns for lease, since_ns in self._since_ns.items() if lease in taken)
         return next(ages_ns, 0)

@@ -11,7 +11,7 @@ from ...store.containers.backlog import Backlog
 
 MARKS_MAX: Final = 1_024
 SPACING_NS: Final = 1_000_000_000
-"""Items that arrive within this time after a recorded arrival share its time."""
+"""The resolution of the waiting times of jobs: those that arrive this soon after a recorded one share its time."""
 
 
 class WaitingTimes:
@@ -24,7 +24,7 @@ class WaitingTimes:
         self._fifo: Backlog[int, None] | None = None
         self._end = 0
         self._marks: list[tuple[int, int]] = []
-        """The position of the first item of each run among all that were ever appended, and when it was seen."""
+        """For each run of jobs that arrived at about the same time: how many were ever added before it, and when."""
 
     def note(self, fifo: Backlog[int, None], clock: Clock) -> None:
         """Record the arrival of new items. A restored state has another `Backlog`, whose items all count as new."""
@@ -42,7 +42,7 @@ class WaitingTimes:
                 self._marks = _thinned(self._marks[_run_of(self._marks, fifo.popped) :])
 
     def longest_ns(self, fifo: Backlog[int, None], now_ns: int) -> int:
-        """How long the first item has waited, or 0 if there is none.
+        """Return how long the first item has waited, or 0 if there is none.
 
         This changes nothing, so any thread may call it.
         """

@@ -63,7 +63,7 @@ class Admission:
         self._match = lru_cache(MATCHES_MAX)(CallMatch)
 
     def interface_of(self, hello: Hello, described: bytes) -> Interface | None:
-        """Return the interface of a client, from its handshake. Raises ProtocolError.
+        """Return the interface of a client, from its handshake. Raises ProtocolError if `described` is malformed.
 
         Returns None if the client has this release, perhaps without some objects.
         """
@@ -102,7 +102,7 @@ class Admission:
         return replace(message, caller=self._only(caller, names).encoded) if names else message
 
     def admit(self, message: Propose, proposal: Proposed) -> bool:
-        """Prepare a proposal at the leader.
+        """Convert the calls of a proposal to the leader's release, and check the values that they store.
 
         Returns False if its sender must try again, because another node is about to lead.
         """
@@ -129,7 +129,11 @@ class Admission:
     def _converted(
         self, message: Propose, caller: Interface, route: Route
     ) -> tuple[bytes, dict[str, CallMatch]]:
-        """The body with each call in the form of this release, or replaced by its refusal. Raises Unavailable."""
+        """Convert each call of a proposal to the form of this release, or replace it by its refusal.
+
+        Returns the new body, and the `CallMatch` of each command. Raises Unavailable if the sender must try again,
+        perhaps at another node.
+        """
         room_bytes = max(0, self._context.settings.batch_limit_bytes - HEADER_BYTES - len(message.body))
         calls = _calls_in(message)
         matches: dict[str, CallMatch] = {}
@@ -158,9 +162,9 @@ class Admission:
     def query(
         self, query: bytes, caller: Interface, remaining_ns: int, respond: Callable[[object], None]
     ) -> tuple[bytes, Callable[[object], None]]:
-        """The query in the form of this release, and the callback for its answer.
+        """Convert a query of another release, and return it with a callback that converts and sends its answer.
 
-        Raises Unavailable, InvalidRequest.
+        Raises Unavailable if another node may serve the query, and InvalidRequest if none can.
         """
         if not (name := name_of(query)):
             return query, respond
@@ -184,7 +188,10 @@ class Admission:
     # -- commands and queries
 
     def _match_in_force(self, name: str, caller: Interface, node: Interface) -> CallMatch:
-        """Match the caller's types of a call with a node's, at the version in force. Raises Mismatch."""
+        """Match the caller's types of a call with a node's, at the version in force.
+
+        Raises Mismatch if the node cannot safely serve the call.
+        """
         version = program_of(self._raft.log.summary.machine_version) or 1
         match = self._match(name, caller, node, self._program.database.in_force(version))
         if node.calls[name].is_command and not self._runs_once:

@@ -68,7 +68,7 @@ _CALLS: Final[dict[str, type[_Add | _Put | _Swap]]] = {"add": _Add, "put": _Put,
 """The first arguments of the calls that store a value. `Queue.put` has those of `add`."""
 
 _INVALID: Final = ValueError, TypeError, LookupError, RecursionError
-"""What an invalid call or description raises."""
+"""The errors that decoding or comparing a caller's malformed value or type description can raise."""
 
 _NOT_LOGGED: Final = "the log does not have the type of this value yet"
 _NOT_APPLIED: Final = "it has not applied the latest entries yet"
@@ -125,9 +125,9 @@ class Puts:
         ]
         """The names of the `swap` calls whose expected value may be stored with other bytes."""
         self._admitted: Final[dict[tuple[str, str], list[_Put | _Swap]]] = {}
-        """By `Dict` name and key, the writes of the current proposal that `_predicted` does not include yet."""
+        """The writes of the current proposal, by `Dict` name and key, until `_predict` has worked out their effect."""
         self._predicted: Final[dict[tuple[str, str], tuple[bytes | None, int | None]]] = {}
-        """By `Dict` name and key, the value and the revision after the earlier writes.
+        """The value and revision that a key should have once the pending writes are applied, by `Dict` name and key.
 
         The revision of a pending value is None, because no caller can know it.
         """
@@ -135,7 +135,7 @@ class Puts:
         """The prefixes with which the names of all calls of a `Dict`, `Set` or `Queue` begin."""
         self._catalog = _CatalogTypes()
         self._lacks_fields = False
-        """Whether a type in `met` has a field that this release lacks."""
+        """Whether another release that this node has met has a field in a `Dict`'s values that this release lacks."""
 
     def add_types(self, values: Mapping[str, Schema]) -> None:
         """Record the types of another release in `met`, because values may have been stored with them."""
@@ -185,7 +185,7 @@ class Puts:
         )
 
     def must_check(self, body: bytes) -> bool:
-        """Whether calls of this node's release may need `checked`.
+        """Whether a proposal from this node's own release may store values that the leader must check or convert.
 
         It only searches for names, so it may say so too often.
         """
@@ -205,7 +205,11 @@ class Puts:
         return program_of(self._raft.log.summary.machine_version) or 1
 
     def checked(self, name: str, call: bytes, caller: Interface, left_ns: int) -> bytes:
-        """Check the value that a call stores, and return the call to append. Raises Unavailable or InvalidRequest."""
+        """Check the value that a call stores, and return the call to append.
+
+        Raises Unavailable if the caller must retry, for example until its type is in the log. Raises InvalidRequest if
+        the value cannot be stored, or would replace fields that the caller lacks.
+        """
         owner = owner_of(name)
         method = name.rpartition(".")[2]
         known = caller.values.get(owner)
@@ -231,7 +235,11 @@ class Puts:
             raise InvalidRequest(f"{name} does not match its description: {error!r:.200}") from None
 
     def _adapt(self, owner: str, put: _Add | _Put | _Swap, known: Schema, left_ns: int) -> None:
-        """Change the values in `put` to the form in which they are stored. Raises Unavailable, InvalidRequest."""
+        """Change the values in `put` to the form in which they are stored.
+
+        Raises Unavailable if that is not possible yet, and InvalidRequest if a value does not fit the stored type, or
+        would replace fields that the caller lacks.
+        """
         if owner in self.met and not isinstance(put, _Add):
             self._require_kept(owner, put.key, known)
         # The log has no type for a new object directly after its version has come into force, so this release's type is
@@ -342,10 +350,11 @@ class Puts:
                     raise InvalidRequest(reset_text(used[0], f"{owner}[{key[:100]!r}]"))
 
     def _expected(self, owner: str, key: str, old: bytes, known: Schema, agreed: Schema) -> bytes:
-        """The bytes that a swap must compare, because another release may have stored the value that its caller has
-        read.
+        """Return the bytes that a compare-and-swap must expect in place of `old`.
 
-        Call `_require_kept` first. Raises Unavailable, InvalidRequest.
+        They may differ, because another release may have encoded the value that the caller has read. Call
+        `_require_kept` first. Raises Unavailable if the pending writes cannot be read, and InvalidRequest if the stored
+        value has a field of no known type.
         """
         stored = self._stored(owner, key)[0]
         members = self._releases.own, *self._releases.others.values()
@@ -400,7 +409,10 @@ class Puts:
         return (None, 0) if item is None else (item.value, item.revision)
 
     def _pending(self, owner: str, key: str) -> Iterator[_Put | _Swap]:
-        """The writes to this key that are admitted, but not applied, in their order. Raises Unavailable."""
+        """Yield the writes to this key that are admitted, but not applied, in their order.
+
+        Raises Unavailable if this node is so far behind that it cannot read all unapplied entries from memory.
+        """
         log = self._raft.log
         applied = self._context.progress.applied_index
         batches = (applied < log.last_index and log.batches_from(applied + 1, UNCOMMITTED_BYTES_MAX)) or []

@@ -69,7 +69,7 @@ class _Decoding:
             self.outcome = error
 
     def answer(self) -> None:
-        """Give the caller what is known now, unless it has an answer or was cancelled."""
+        """Give a caller that still waits the decoded value or the error, or Unavailable if there is neither yet."""
         outcome = self.outcome
         if self.future.done():
             return

@@ -37,7 +37,7 @@ class HeldTimers:
         return bool(self._reasons)
 
     def first_end_ns(self) -> int | None:
-        """When the first pause of hidden timers ends, or None if no pause hides any."""
+        """Return when the first pause of hidden timers ends, or None if no pause hides any."""
         records = map(self._pauses.records.get, self._reasons)
         return min((each.until_ns for each in records if each is not None), default=None)
 

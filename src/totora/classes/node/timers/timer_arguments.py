@@ -22,7 +22,10 @@ from ..apply.stored_values import ObjectValues
 from ..threads.task_runner import TaskRunner
 
 STUCK_NS_MAX: Final = 1_000_000_000
-"""A check is stuck if one timer has taken this time, or a quarter of the time limit."""
+"""How long decoding one timer's arguments may take before the timers of other commands stop waiting for it.
+
+A quarter of the time limit of commands applies instead if that is shorter.
+"""
 
 Due: TypeAlias = list[tuple[int, str]]
 """The IDs of timers, each with the name of its command, in the order in which they fire."""
@@ -69,7 +72,7 @@ class _Check:
             self.verdicts[timer] = problem
 
     def stuck_at(self, duration_ns: int) -> _Timer | None:
-        """The timer that is being checked, if its check alone has taken `duration_ns`. Otherwise None."""
+        """Return the timer that is being checked, if its check alone has taken `duration_ns`. Otherwise None."""
         timer, began_ns = self._current
         is_stuck = timer not in self.verdicts and self._clock.awake_ns() - began_ns >= duration_ns
         return timer if is_stuck else None
@@ -100,16 +103,22 @@ class TimerArguments:
         self._stuck_ns: Final = min(STUCK_NS_MAX, self._limit_ns // 4)
         self._running: Final[list[_Check]] = []
         self._verdicts: dict[_Timer, str | None] = {}
-        """The verdicts of checks that ended after `checked` had returned. Its next call uses them."""
+        """The problems that finished background checks have found in timers' arguments, for the next `checked`.
+
+        None stands for a timer that need not be set aside.
+        """
         self.problems: dict[int, str] = {}
 
     @property
     def is_busy(self) -> bool:
-        """Whether a check makes progress. All timers wait for it, so that they keep their order."""
+        """Whether a check of timers' arguments is making progress. All timers wait for it, to keep their order."""
         return any(check.stuck_at(self._stuck_ns) is None for check in self._running)
 
     def stuck_commands(self) -> set[str]:
-        """The commands whose timers wait for a check that makes no progress. Timers of other commands pass them."""
+        """Return the commands whose timers wait for a check that makes no progress.
+
+        Timers of other commands pass them.
+        """
         stuck = (check.stuck_at(self._stuck_ns) for check in self._running)
         return {timer.command for timer in stuck if timer is not None}
 
@@ -161,7 +170,7 @@ class TimerArguments:
         return list(takewhile(lambda each: each[0] not in missing, due))
 
     def _run(self, check: _Check, command: str) -> bool:
-        """Start a check, and return whether it has ended already."""
+        """Start to check the arguments of some timers, and return whether it has ended already."""
         message = self._program.stored.commands[command].message
         run = partial(check.run, self._values.problem_in_timer)
         task = Task(f"the check of the timers of {command}", message, run)

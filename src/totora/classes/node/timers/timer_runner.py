@@ -86,7 +86,7 @@ class TimerRunner(Observer):
         self._refused: Final[set[int]] = set()
         """The timers that were set aside because they could lose a field that this release lacks."""
         self._repeating: Final[set[int]] = set()
-        """The timers in `_refused` that repeat."""
+        """The repeating timers that were set aside because they could lose a field that this release lacks."""
         self._pause_ends_ns = 0
         self._rejected: Final[set[int]] = set()
         """The timers whose arguments a validator has rejected.
@@ -136,7 +136,7 @@ class TimerRunner(Observer):
         self._wake_up = self._awaited_ns = None
 
     def now_ns(self) -> int | None:
-        """The time that a command would get now, or None if this node does not lead."""
+        """Return the time that a command would get now, or None if this node does not lead."""
         raft, now = self.context.raft, self.context.clock.now_ns()
         age_ns = self.context.engine.log_age_ns(now)
         if age_ns is None or not isinstance(raft.role, Leader):
@@ -144,14 +144,17 @@ class TimerRunner(Observer):
         return self.timers.time_at(raft.role.utc_ns(now), age_ns, raft.log.summary.rules)
 
     def delay_ns(self) -> int:
-        """For how long the earliest timer has been due, or 0 if none is, or this node does not lead."""
+        """Return for how long the earliest timer has been due, or 0 if none is, or this node does not lead."""
         if self.context.progress.is_restoring or (due_ns := self.timers.earliest()) is None:
             return 0
         now_ns = self.now_ns()
         return 0 if now_ns is None else max(0, now_ns - due_ns)
 
     def query_time_ns(self) -> int:
-        """The time for a query: on any node, and never before that of an applied command. Any thread may call this."""
+        """Return the time for a query: on any node, and never before that of an applied command.
+
+        Any thread may call this.
+        """
         role, clocks = self.context.raft.role, self.context.engine.clocks
         utc_ns = (
             role.utc_ns(self.context.clock.now_ns()) if isinstance(role, Leader) else clocks.latest_utc_ns()
@@ -179,7 +182,7 @@ class TimerRunner(Observer):
         return (*of_commands, *of_timers)[:PAUSES_SHOWN_MAX]
 
     def check(self) -> None:
-        """Append the entries that are due, or wait for the next timer."""
+        """Append an entry for each timer that is due, or wait for the next timer."""
         self._stop_waiting()
         local, progress, raft = self.context.local, self.context.progress, self.context.raft
         if self._is_sending or raft.role_name != "leader" or local.is_dry_run:

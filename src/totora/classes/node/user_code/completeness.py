@@ -44,7 +44,7 @@ WATCHED_MAX: Final = 100_000
 COMPARED_MAX: Final = 5_000
 """The maximum number of mutable values outside the state, which each checkpoint compares in one step.
 
-`WATCHED_MAX` limits all such values. Beyond either limit, a snapshot does not count as complete.
+`WATCHED_MAX` also counts the immutable ones. Beyond either limit, a snapshot does not count as complete.
 """
 
 _CONSTANTS: Final = (NoneType, int, float, str, bytes, Enum, Decimal, Fraction, UUID, range, re.Pattern)
@@ -102,7 +102,10 @@ class Completeness:
         )
 
     def _assignable(self) -> list[object]:
-        """The attributes outside the state that `_may_store` overlooks, because saved ones have the same names."""
+        """Return the values of unsaved attributes that have the name of a saved one.
+
+        They must be watched, because the analysis of the code (`_may_store`) cannot tell which of the two is assigned.
+        """
         return [
             value
             for owner, names in self._owners
@@ -148,7 +151,7 @@ def _enum_members(kind: type) -> list[Enum]:
 
 
 def _class_data(kind: type) -> Iterator[object]:
-    """Everything in a class that may have data outside the state."""
+    """Yield everything in a class that may have data outside the state."""
     yield from _unsaved(kind, vars(kind))
     yield from (base for base in kind.__bases__ if not base.__module__.startswith("pydantic."))
     for member in _enum_members(kind):
@@ -156,7 +159,7 @@ def _class_data(kind: type) -> Iterator[object]:
 
 
 def _contents(value: Any) -> list[object]:
-    """The values in a container, a record or a class."""
+    """Return the values in a container, a record or a class."""
     kind: type = type(value)
     if issubclass(kind, _COLLECTIONS):
         return list(value)
@@ -174,13 +177,13 @@ def _is_frozen(kind: type) -> bool:
 
 
 def _written_members(kind: type) -> set[str]:
-    """The members of a class, without the `__setattr__` of a frozen dataclass or of `state_guard`."""
+    """Return the members of a class, without the `__setattr__` of a frozen dataclass or of `state_guard`."""
     is_added = _is_frozen(kind) or is_check(vars(kind).get("__setattr__"))
     return vars(kind).keys() - (["__setattr__"] if is_added else [])
 
 
 def _unsaved(kind: type, members: Mapping[str, object]) -> Iterator[object]:
-    """The members of a class or its instance that are not part of the state."""
+    """Return the members of a class or its instance that are not part of the state."""
     saved = {"_abc_impl", "_field_defaults", "model_config", *getattr(kind, "_fields", ())}
     saved.update(state_of(kind).attributes if issubclass(kind, Replicated) else ())
     # Before pydantic 2.10, a model keeps the descriptions of its fields in these two class attributes.

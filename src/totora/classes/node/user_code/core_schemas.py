@@ -97,7 +97,10 @@ _NODES: Final = ("items_schema", "choices", "fields", "definitions")
 
 
 def values_in_schema(node: Any) -> Iterator[object]:
-    """The classes, defaults, factories and constants that a schema uses. Raises Unproven for an unknown node or key."""
+    """Yield the classes, defaults, factories and constants that a schema uses.
+
+    Raises Unproven for an unknown node or key.
+    """
     if type(node) is not dict or node.get("type") not in _KEYS_OF_NODES:
         raise Unproven
     known_keys = (*_COMMON_KEYS, *_KEYS_OF_NODES[node["type"]].split())
@@ -121,7 +124,7 @@ def values_in_schema(node: Any) -> Iterator[object]:
 
 
 def _nodes_under(kind: str, key: str, value: Any) -> list[object] | None:
-    """The schema nodes under a key of a node of this kind, or None if that key holds a plain value."""
+    """Return the schema nodes under a key of a node of this kind, or None if that key holds a plain value."""
     if key in _ONE_NODE or key == "function":
         return [value]
     # The "fields" of a dataclass node are only names, not schema nodes.

@@ -95,7 +95,7 @@ class DecodingCode:
 
 
 def _functions_of(kind: type) -> list[FunctionType]:
-    """The hooks and validators of a class, and the methods and functions of the user that they name."""
+    """Return the hooks and validators of a class, and the methods and functions of the user that they name."""
     validators = (field.validator for field in getattr(kind, "__attrs_attrs__", ()) if field.validator)
     waiting: list[Any] = [each if inspect.isfunction(each) else type(each).__call__ for each in validators]
     waiting += (vars(base).get(name) for base in kind.__mro__ for name in HOOKS)
@@ -111,7 +111,7 @@ def _functions_of(kind: type) -> list[FunctionType]:
 
 
 def _facts_about(classes: list[type], kinds: list[type], names: Sequence[str] = ()) -> Iterator[str | None]:
-    """A text for each value that the hooks and validators of the classes use, or None if no text describes it.
+    """Yield a text for each value that the hooks and validators of the classes use, or None if no text describes it.
 
     kinds: the classes whose methods and constants they can reach through fields.
     names: see `DecodingCode.settings`.
@@ -173,7 +173,7 @@ def _attribute(owner: object, name: str) -> object:
 
 
 def _used_by(function: FunctionType, kinds: list[type], packages: set[str]) -> Iterator[object]:
-    """The globals of a function, and what its names may mean in these classes and in the modules of the user."""
+    """Yield the globals of a function, and what its names may mean in these classes and in the modules of the user."""
     scope, names = function.__globals__, list(dict.fromkeys(names_in(function.__code__)))
     used = list(globals_named(loaded_by(function.__code__), scope).values())
     modules: list[ModuleType] = []
@@ -191,7 +191,7 @@ def _used_by(function: FunctionType, kinds: list[type], packages: set[str]) -> I
 
 
 def _functions_named(caller: FunctionType, names: set[str]) -> Iterator[FunctionType]:
-    """The functions of the user with these names in the globals of the caller, or in the modules among those."""
+    """Yield the functions of the user with these names in the globals of the caller, or in the modules among those."""
     packages = {module_of(caller).partition(".")[0]}
     waiting: list[Any] = [*globals_named(names, caller.__globals__).values(), *enclosed_in(caller)]
     for value in each_once(waiting):
@@ -204,7 +204,7 @@ def _functions_named(caller: FunctionType, names: set[str]) -> Iterator[Function
 
 @lru_cache(maxsize=1_024)
 def _text_of(function: FunctionType) -> str:
-    """The source of a function without indentation and comment lines.
+    """Return the source of a function without indentation and comment lines.
 
     If there is no source, this describes the bytecode, which depends on the version of Python.
     """

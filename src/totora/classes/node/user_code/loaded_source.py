@@ -16,7 +16,7 @@ _BEHAVIOUR: Final = ("co_code", "co_consts", "co_names", "co_varnames", "co_free
 
 
 def definition_of(function: FunctionType) -> ast.FunctionDef:
-    """The syntax tree of a function. Raises Unproven, or an error of the parser, if it is not known.
+    """Return the syntax tree of a function. Raises Unproven, or an error of the parser, if it is not known.
 
     A deploy may have replaced the file since it was imported, and an import hook may have rewritten the code.
     """
@@ -31,7 +31,7 @@ def definition_of(function: FunctionType) -> ast.FunctionDef:
 
 
 def _first_statement(function: FunctionType) -> ast.stmt:
-    """The statement that the file now has at the first line of the function."""
+    """Return the statement that the file now has at the first line of the function."""
     code = function.__code__
     # The lines come from `linecache`, because `inspect.getsource` would look at all loaded modules.
     lines = linecache.getlines(code.co_filename, function.__globals__)[code.co_firstlineno - 1 :]

@@ -114,7 +114,10 @@ def warning_of_mistakes(objects: Objects, execute_on: str | None) -> Generator[N
 
 
 def checked_objects(node: NodeId, replicas: Iterable[Listed], execute_on: str | None = None) -> Objects:
-    """The state machine for `--dev`, whose node has no peers. It logs the event `unsafe_command` for each mistake."""
+    """Return the state machine for `--dev`, whose node has no peers.
+
+    It logs the event `unsafe_command` for each mistake.
+    """
 
     def log(mistake: _Mistake) -> None:
         fields = {"file": mistake.file, "line": mistake.line, "cause": mistake.cause}
@@ -238,7 +241,7 @@ class _Checks:
         return [key[0] for key, after in self._state() if _differ(key[1], before.get(key), after)]
 
     def _state(self) -> Iterator[tuple[tuple[str, Attribute], bytes]]:
-        """The encoded attributes of all plain objects, because a command may change other objects."""
+        """Yield the encoded attributes of all plain objects, because a command may change other objects."""
         for replica in self._replicas:
             # A transactional object needs no comparison, because a failed command leaves it unchanged.
             if replica.__totora_transactional__:
@@ -264,7 +267,7 @@ def _mistake_in(kind: CallType, cause: str) -> _Mistake:
 
 
 def _unstored(replica: Replicated) -> dict[str, list[object]]:
-    """The content of the attributes of a transactional object that are not annotated.
+    """Return the content of the attributes of a transactional object that are not annotated.
 
     Nodes check plain objects themselves.
     """
@@ -309,7 +312,7 @@ def _is_exempt(line: _Line) -> bool:
 
 
 def _users_line(stack: Iterable[_Line]) -> _Line | None:
-    """The innermost line of the user's own code, or else of an installed package.
+    """Return the innermost line of the user's own code, or else the outermost one of an installed package.
 
     Returns None if there are only libraries.
     """

@@ -52,7 +52,7 @@ from ....state.fingerprint.references import each_once, module_of, wrapped_by
 from .core_schemas import Unproven, values_in_schema
 
 VALUES_MAX: Final = 10_000
-"""The maximum number of values and classes that a proof examines. With more, it fails."""
+"""The most values and classes that are examined to prove that no code of the user runs. With more, the proof fails."""
 
 CONSTANTS: Final = (NoneType, bool, int, float, str, bytes, Decimal, date, timedelta)
 _SCALARS: Final = (*CONSTANTS, bytearray, UUID, timezone, msgspec.UnsetType)
@@ -71,7 +71,7 @@ _TYPES_WITHOUT_CLASS: Final = (
 _BUILT_IN_NAMES: Final = frozenset(
     name for kind in (*_SCALARS, *_CONTAINERS, datetime, time, Exception) for name in dir(kind)
 )
-"""The attributes of values whose classes the proof does not need to check."""
+"""The attribute names of built-in values, such as `str` and `list`, which are known to run no code of the user."""
 
 _KNOWN_MODULES: Final = (
     *(

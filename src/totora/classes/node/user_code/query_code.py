@@ -95,7 +95,7 @@ def _parts_of(value: Any) -> Iterable[object]:
 
 
 def _members(owner: Any, names: set[str], is_own: Callable[[str], bool]) -> Iterator[object]:
-    """The attributes with these names, and the special methods that Python may call."""
+    """Yield the attributes with these names, and the special methods that Python may call."""
     kind: type = owner if issubclass(type(owner), type) else type(owner)
     scopes: list[Mapping[str, object]] = [vars(each) for each in kind.__mro__ if is_own(str(each.__module__))]
     if not issubclass(kind, Replicated):

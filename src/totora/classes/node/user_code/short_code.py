@@ -145,7 +145,10 @@ class _ShortCode:
             self._visit(child, function)
 
     def _children(self, node: ast.AST, function: FunctionType) -> Iterable[ast.AST]:
-        """Check a node. Returns the parts of it that are still to be checked."""
+        """Check a node of the syntax tree, and return its unchecked children.
+
+        Raises Unproven if it may loop or wait.
+        """
         own, table = function.__code__.co_varnames[0], partial(self._is_table, function)
         match node:
             case ast.Subscript(value, key, use) if self._allows(use) and table(value):
@@ -260,7 +263,7 @@ class _ShortCode:
 
 
 def _global(function: FunctionType, name: str) -> object:
-    """The value of a name that is no local variable."""
+    """Return the value of a name that is no local variable."""
     require(name not in function.__code__.co_varnames)
     value = variables_of(function).get(
         name, function.__globals__.get(name, getattr(builtins, name, function))

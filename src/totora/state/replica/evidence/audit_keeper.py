@@ -19,7 +19,7 @@ from ..saving.checkpoints import Checkpoints
 WARN_EVERY_NS: Final = 60_000_000_000
 
 FOUND_MAX: Final = 4
-"""A node remembers this many differences: the first ones, and the last."""
+"""How many differences between replicas a node records for the operator: the earliest ones, and the latest."""
 
 
 class AuditKeeper:
@@ -75,7 +75,7 @@ class AuditKeeper:
         return self.history == self._file.stored.history and not (self._is_writing or self._file.has_failed)
 
     def write(self) -> None:
-        """Update the file if it is outdated. Call this regularly, because a write may fail."""
+        """Update the audit file if it is outdated. Call this regularly, because a write may fail."""
         context, checkpoints, stored = self._context, self._checkpoints, self._file.stored
         # A repair clears the quarantine in the file during its restore (`record_repair`). The values in memory are
         # still the old ones then, so writing them would mark the repaired state as wrong again.
@@ -129,7 +129,7 @@ class AuditKeeper:
     # -- differences
 
     def remember(self, found: Found) -> None:
-        """Record a difference durably, until an operator has seen it."""
+        """Record a difference between replicas in the audit file, until an operator has seen it."""
         is_own = any(each.difference == found.difference and not each.is_dispute for each in self.found)
         # Do not replace the record of this node's own difference by that of a dispute, which the repair of another
         # member would remove.
@@ -139,7 +139,7 @@ class AuditKeeper:
             self.write()
 
     def forget(self, *, only_disputes: bool) -> None:
-        """Forget the recorded differences, because an operator has repaired a node.
+        """Forget the recorded differences between replicas, because an operator has repaired a node.
 
         only_disputes: the repaired node is another member, so the differences of this one stay.
         """
@@ -147,7 +147,7 @@ class AuditKeeper:
         self.write()
 
     def acknowledge(self, resolve: Callable[[tuple[str, ...] | RaftError], None]) -> None:
-        """Forget all recorded differences, and pass their descriptions to `resolve` once that is durable."""
+        """Forget all recorded differences between replicas. `resolve` gets their descriptions once that is durable."""
         seen, self.found = self.found, ()
 
         def written(error: BaseException | None) -> None:
@@ -172,7 +172,9 @@ class AuditKeeper:
     # -- repairs
 
     def record_download(self, download: Download, source: NodeId) -> None:
-        """Record in the audit file that a repair has downloaded a checkpoint from `source`. Raises StorageError.
+        """Record in the audit file that a repair has downloaded a checkpoint from `source`.
+
+        Raises StorageError if the write fails.
 
         Call this in the snapshot thread before the checkpoint gets its name, because a start would use it from then on.
         """
@@ -182,8 +184,8 @@ class AuditKeeper:
     def record_repair(self, download: Download) -> None:
         """Clear the quarantine, mismatch and dispute in the audit file, and reject the snapshots of the former state.
 
-        Call this in the snapshot thread when the checkpoint is restored, and `repaired` afterwards. Raises
-        StorageError.
+        Call this in the snapshot thread when the checkpoint is restored, and `repaired` afterwards. Raises StorageError
+        if the write fails.
         """
         found, earlier = self._snapshots.found(), self._file.stored.rejected
         rejected = tuple(each for each in found if each in earlier or download.rejects([each]))

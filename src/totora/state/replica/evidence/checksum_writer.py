@@ -1,4 +1,4 @@
-"""`ChecksumWriter`: appends the checksum entries of this node to the log while it leads. Without commands there are none."""
+"""`ChecksumWriter`: appends the checksum entries of this node to the log while it leads."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ..context import Context
 from .comparing import Comparer
 
 QUIET_NS: Final = 4_500_000_000
-"""The digest of a result is written after this time, at the latest."""
+"""The leader logs the digests of its results about this long after a command, unless they were due earlier."""
 
 
 class ChecksumWriter:
@@ -95,7 +95,7 @@ class ChecksumWriter:
 
     @property
     def _has_results(self) -> bool:
-        """Whether digests of results are due."""
+        """Whether the leader should now log the digests of its results, for the other members to compare."""
         digests = self._progress.digests
         count = len(digests)
         return count >= UNWRITTEN_MAX or (count > 0 and digests.first_index <= self._results_index)

@@ -17,7 +17,7 @@ from ..saving.checkpoints import Checkpoints
 
 NAMES_MAX: Final = 5
 NAMED_ENTRIES_MAX: Final = 1_000
-"""The description of a difference names at most `NAMES_MAX` commands, from at most this many entries."""
+"""How many log entries are searched for the names of commands, to describe a difference between replicas."""
 
 
 class Finding(NamedTuple):
@@ -114,7 +114,7 @@ class Comparer:
 
     @property
     def interval_ns(self) -> int:
-        """The time from a command to the next regular comparison."""
+        """The time from a command to the next regular comparison of the members' states."""
         return self._checkpoints.interval_ns
 
     def is_foreign(self, entry: ChecksumEntry) -> bool:
@@ -267,7 +267,7 @@ class Comparer:
         self._found(Finding(entry, StateView(index, zlib.crc32(mine) or 1, self.is_replayed), difference))
 
     def _commands(self, first: LogIndex, last: LogIndex, attributes: Sequence[str] = ()) -> str:
-        """The names of the commands in these entries in parentheses, as far as the entries are in memory.
+        """Return the names of the commands in these entries in parentheses, as far as the entries are in memory.
 
         attributes: those that differ. The commands of their objects come first.
         """

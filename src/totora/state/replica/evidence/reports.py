@@ -54,12 +54,12 @@ class Reports:
         self._received: dict[NodeId, StateReport] = {}
         self._wanted: dict[NodeId, LogIndex] = {}
         self._offers: dict[NodeId, Snapshot | None] = {}
-        """The checkpoint for each member that wants one, or None if it could not be taken or read."""
+        """The checkpoint for each member that wants one for its repair, or None if it could not be taken or read."""
         self._saved_steps = Counter[NodeId]()
         self.views: dict[LogIndex, StateView] = {}
         self.disputed_index: LogIndex = 0
         self.polled: dict[NodeId, StateReport] = {}
-        """The reports that have arrived since a `FullComparison` has cleared them."""
+        """The members' reports on their states in the current round of a `FullComparison`, which clears them."""
 
     def add_view(self, view: StateView) -> None:
         self.views[view.index] = view

@@ -96,7 +96,7 @@ class SkippedCheckpoint:
 
 
 def _dropped(recorded: dict[str, int], mine: dict[str, int]) -> list[str]:
-    """The first attributes and fields that have values in the checkpoint, and that this program lacks."""
+    """Return the first attributes and fields that have values in the checkpoint, and that this program lacks."""
     former = mine.former.values() if isinstance(mine, Checksums) else ()
     # The checksum of events is named after their number, which a release may change.
     names = (name for name in recorded.keys() - set(chain(mine, *former)) if "[" not in name)

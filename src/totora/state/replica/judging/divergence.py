@@ -133,7 +133,10 @@ class Auditor:
         return None
 
     def prepare_backup(self) -> bool:
-        """Returns whether a backup may have the present state. Otherwise call it again, because a comparison comes first."""
+        """Return whether a backup may copy the present state.
+
+        If not, the state must first be compared with the other members, so call this again later.
+        """
         return True
 
     # -- what the node may do
@@ -187,21 +190,24 @@ class Auditor:
 
     @property
     def difference(self) -> str | None:
-        """A sentence about the known difference, or None if there is none."""
+        """A sentence about how this state differs from other members or from what was acknowledged, or None."""
         if self.majority.is_outvoted:
             return self.majority.difference
         return self.replay.difference or self.majority.difference
 
     @property
     def lacks_majority(self) -> bool:
-        """Whether `difference` remains because no majority agrees on a state."""
+        """Whether a difference between the replicas stays unresolved because no majority agrees on a state."""
         if self.majority.is_outvoted:
             return False
         return self.repair.rounds.is_disputed if self.replay.difference else bool(self.majority.dispute)
 
     @property
     def announced_difference(self) -> str | None:
-        """The difference that the status shows. A quarantine appears there only after an attempt to record it."""
+        """The difference between replicas that the status shows, or None.
+
+        A quarantine appears there only after an attempt to record it.
+        """
         return None if self.majority.is_recording else self.difference
 
     @property
@@ -215,12 +221,15 @@ class Auditor:
 
     @property
     def code_disagrees(self) -> bool:
-        """Whether this program is the likely cause of a present difference, or of one that no operator has seen."""
+        """Whether this program is the likely cause of a difference between replicas, present or unacknowledged."""
         is_recorded = any(each.program == self._context.program for each in self.audit.found)
         return is_recorded or (bool(self.majority.dispute) and self.majority.has_newest_program)
 
     def acknowledge(self, resolve: Callable[[tuple[str, ...] | RaftError], None]) -> None:
-        """Forget the recorded differences, unless that would make the node ready while its program still causes one."""
+        """Forget the recorded differences between replicas, because an operator has seen them.
+
+        This is refused while the node's program still causes one, because it would make the node ready.
+        """
         is_present = self.majority.dispute or self.replay.has_mismatch or self._checkpoints.is_disputed
         if is_present and self.code_disagrees and not self.majority.is_outvoted:
             found = self.difference or _DISPUTED
@@ -359,7 +368,7 @@ class Auditor:
         return is_before and self.comparer.is_foreign(finding.entry) and not finding.view.is_replayed
 
     def _note_view(self, finding: Finding) -> None:
-        """Keep what the other members need to know about a comparison."""
+        """Keep the outcome of a comparison with the leader's checksums, to report it to the other members."""
         view, point_index = finding.view, finding.entry.point_index
         if point_index:
             self._compared_states(finding)
@@ -518,7 +527,8 @@ class Auditor:
     ) -> None:
         """Begin an operator's repair from `source`, or from a member of the majority if that is None.
 
-        Raises RepairFailed.
+        Raises RepairFailed if it cannot begin, for example because the state cannot be saved, `source` is not
+        connected, or another repair is running.
         """
         if not (self._local.is_in_memory or self._local.takes_snapshots):
             raise RepairFailed(
@@ -534,7 +544,10 @@ class Auditor:
         )
 
     def _own_claim(self) -> Claim:
-        """Why a node that is not quarantined may be repaired without a named source. Raises RepairFailed."""
+        """Return why this node may be repaired although it is not quarantined and the operator has named no source.
+
+        Raises RepairFailed if there is no such reason, as this base class always does.
+        """
         raise RepairFailed("it does not differ from a majority: name the member whose state it should take")
 
     def installing(self, index: LogIndex) -> None:

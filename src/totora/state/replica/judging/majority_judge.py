@@ -83,7 +83,7 @@ class MajorityJudge:
         """Whether the leader's state allowed no checkpoints at the last comparison."""
 
     def reset(self) -> None:
-        """Forget all findings, because the state was replaced."""
+        """Forget how this node has compared with the other members, because its state was replaced."""
         self._stage, self.state_view, self.recheck_index = _Settled(), None, 0
         self.pending_difference = self.dispute = self._legacy_difference = ""
 
@@ -97,7 +97,7 @@ class MajorityJudge:
 
     @property
     def difference(self) -> str | None:
-        """A sentence about the quarantine or the dispute, or None if there is neither."""
+        """A sentence about how this node differs from a majority, other members or an older leader, or None."""
         if self.is_outvoted:
             id, difference = self._context.raft.id, self._checkpoints.quarantine
             return f"node {id} differs from a majority: {difference}: remove the cause, and {self._remedy}"

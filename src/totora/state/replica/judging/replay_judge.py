@@ -59,7 +59,10 @@ class _Trusted:
 
 @dataclass(slots=True)
 class _Unchecked:
-    """Calls wait until the replay up to `index` is compared, at most until `deadline_ns`."""
+    """The stage in which old commands up to `index` were executed again, and their outcome is not verified yet.
+
+    Calls wait for that, but only until `deadline_ns`.
+    """
 
     index: LogIndex
     deadline_ns: int
@@ -121,7 +124,10 @@ class OnTrial(Contradicted):
 
 @dataclass(slots=True)
 class Stuck(Contradicted):
-    """The replay cannot pass an entry, so the node stops with this error if it gets no other state."""
+    """The stage in which this program cannot execute an old entry of the log.
+
+    The node stops with `error` unless it gets the state of another member.
+    """
 
     error: ConfigurationError
 
@@ -262,7 +268,8 @@ class ReplayJudge:
         elif isinstance(stage, _Reported):
             return
         elif self._checkpoints.is_disputed:
-            # The state differed from the checksums before, so they cannot judge a replay. The node keeps its state and its vote.
+            # The state differed from the checksums before, so they cannot judge a replay. The node keeps its state and
+            # its vote.
             self._progress.replayed_index = 0
         elif self._local.takes_snapshots and not (self._start.is_unchanged or self._is_outvoted):
             if isinstance(stage, _Unconfirmed):
@@ -276,7 +283,7 @@ class ReplayJudge:
         return self._checkpoints.quarantine is not None
 
     def agreed(self, finding: Finding) -> None:
-        """Advance the stage after a comparison that has found no definite difference."""
+        """Decide how far re-executed commands are trusted, after a comparison has found no definite difference."""
         stage, progress = self.stage, self._progress
         if finding.may_differ and not (self.has_mismatch or self._is_outvoted):
             claim = Claim("unconfirmed", finding.view.index)
@@ -294,7 +301,9 @@ class ReplayJudge:
                 self._on_changed()
 
     def review_check(self) -> None:
-        """Let the calls continue if the members have compared too, or if no confirmation can be expected."""
+        """Stop holding calls back after a replay, once the other members have compared their states too, or no
+        confirmation can be expected.
+        """
         check, context, reports, raft = self.stage, self._context, self._reports, self._context.raft
         if not isinstance(check, _Unchecked):
             return

@@ -58,7 +58,7 @@ _DENIED: Final[dict[str, tuple[Right, ...]]] = {
 
 
 def may(right: Right, conditions: Mapping[str, object]) -> bool:
-    """Return whether a node has this right.
+    """Return whether a node may do this with its state, given what is known or suspected about that state.
 
     conditions: maps the names in `_DENIED` to a true value if the node is in that condition.
     """

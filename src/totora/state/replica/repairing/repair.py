@@ -6,7 +6,8 @@
 If a majority has stopped at an entry that it cannot apply, each such member is its own source: after the copy, it waits
 until the log lets it continue with its rows.
 
-A repair that fails leaves no file. A start would use its download, and the node still has the state in its copy.
+A repair that fails usually removes its files: a start would use its download, and the node still has the state that it
+has copied. `Repair.give_up` and `Repair._start_needs` have the exceptions.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ COMPARE_NS: Final = 60_000_000_000
 STALL_NS: Final = 60_000_000_000
 """A repair fails if it makes no progress for this time.
 
-Each such failure doubles it, up to `STALL_FACTOR_MAX` times.
+Each such failure doubles the limit, up to a factor of `STALL_FACTOR_MAX`.
 """
 
 STALL_FACTOR_MAX: Final = 16
@@ -216,7 +217,7 @@ class Rounds:
 
 
 def restore_difference(local: LocalMachine) -> str | None:
-    """A sentence about values that the last restore has changed, or None if there are none."""
+    """Return a sentence about values that the last restore has changed, or None if there are none."""
     if not local.state.not_restored:
         return None
     name = local.state.not_restored[0]
@@ -224,7 +225,7 @@ def restore_difference(local: LocalMachine) -> str | None:
 
 
 class Repair:
-    """The repairs of one node, one at a time. Nothing else replaces its state, except a snapshot of the leader.
+    """Runs the repairs of one node, one at a time. A repair replaces its state with that of another member.
 
     restore_has_failed: the last checkpoint could not be restored, so the node has returned to its own state.
     on_abandoned: removes the unfinished file of a download.
@@ -272,7 +273,7 @@ class Repair:
 
     @property
     def download(self) -> Snapshot | None:
-        """The file that the node is fetching or verifying."""
+        """The checkpoint that the running repair is fetching or verifying, or None."""
         return self._stage.download if isinstance(self._stage, _Fetching | _Verifying) else None
 
     @property
@@ -322,7 +323,8 @@ class Repair:
     ) -> None:
         """Accept an operator's request for the state of `source`. If that is None, the reports choose a member.
 
-        Raises RepairFailed.
+        Raises RepairFailed if another repair is in progress, or if `source` is not a connected member that can take
+        part.
         """
         # A request may join a running repair from the same source, because this node may have begun that repair by
         # itself after another member was repaired.
@@ -359,7 +361,7 @@ class Repair:
         return choose_sources(raft.id, claim, all_reports, reports.peers, raft.configuration)
 
     def _has_asked(self, claim: Claim, choice: Choice) -> bool:
-        """Return whether the members have been asked for long enough to act on `choice`.
+        """Return whether a repair has waited long enough for the members' reports to choose its source.
 
         Acting on the first reports could replace a state that a slow or still unconnected member would confirm. So this
         waits for a limited time, and requests a comparison if the choice lacks one.

@@ -33,7 +33,7 @@ free without them. `FILES_MAX` limits the size of the status, which lists them.
 """
 
 REVIEW_NS: Final = 10_000_000_000
-"""The status names a file for up to this time after an operator has removed it."""
+"""How often a node checks whether an operator has removed files of replaced states, which its status lists."""
 
 
 class ReplacedStates:
@@ -55,7 +55,7 @@ class ReplacedStates:
         return tuple(f"{self._disk.path}/{name}" for name in self._names)
 
     def files_for(self, index: LogIndex, *, is_routine: bool) -> CheckpointFiles:
-        """Where to save the state after this entry."""
+        """Return the place in which a repair saves this node's state after the entry `index`, before replacing it."""
         files = CheckpointFiles(self._disk, self._free_suffix(index, REPLACED if is_routine else KEPT))
         files.log_needs_bytes = self._checkpoints.log_needs_bytes
         return files
@@ -86,7 +86,7 @@ class ReplacedStates:
         self._context.keeper.submit(rename, ignore)
 
     def discard(self, name: str) -> None:
-        """Remove a file that nobody needs."""
+        """Delete a saved copy of this node's former state that is no longer needed."""
 
         def remove() -> None:
             with named(self._disk, name, ends=False):
@@ -145,7 +145,7 @@ class ReplacedStates:
     def _measure(self, names: Iterable[str]) -> tuple[dict[str, int], int]:
         """Return the sizes of those files that exist, and the free space.
 
-        Call this in the snapshot thread. Raises StorageError.
+        Call this in the snapshot thread. Raises StorageError if the disk fails.
         """
         sizes: dict[str, int] = {}
         with named(self._disk, "", ends=False):

@@ -90,7 +90,7 @@ def disputed_replays(reports: _Reports) -> LogIndex:
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """Why a node should get another state.
+    """The reason why a node should take the state of another member, which decides who may supply it.
 
     cause: its state is `contradicted` by an entry or `outvoted` by a majority, or nothing shows whether it is right.
     index: the members are compared at this entry, or at a later comparison point.
@@ -205,7 +205,7 @@ def _holders(group: Set[NodeId], replays: Set[NodeId], reports: _Reports) -> set
 
 
 def _source_of(id: NodeId, reports: _Reports) -> NodeId:
-    """The member from which this state comes, through any number of copies that no comparison has confirmed."""
+    """Return the member from which this state comes, through any number of copies that no comparison has confirmed."""
     chain: list[NodeId] = []
     while id not in chain:
         chain.append(id)
@@ -268,11 +268,11 @@ class _States:
         return False if all(each.diverged for each in reports) else None
 
     def group(self, id: NodeId) -> set[NodeId]:
-        """This member, and those that agree with it."""
+        """Return this member, and those that are known to have the same state."""
         return {peer for peer in self._reports if peer == id or self.agree(id, peer)}
 
     def opponents(self, id: NodeId) -> set[NodeId]:
-        """The members that contradict this one, and those that agree with them."""
+        """Return the members whose state differs from that of this one, and those that agree with them."""
         differing = (peer for peer in self._reports if peer != id and self.agree(id, peer) is False)
         return {each for peer in differing for each in self.group(peer)} - self.group(id)
 
@@ -307,7 +307,10 @@ def passed_halt(halted: Collection[NodeId], reports: _Reports) -> list[NodeId]:
 
 
 def better_members(reports: _Reports, index: LogIndex) -> dict[NodeId, StateReport]:
-    """The members that have the original effect of this command, and whose own replay is not contradicted."""
+    """Return the members whose state has the acknowledged effect of the commands up to `index`.
+
+    A member is left out if it has executed old commands again, and reports a difference.
+    """
     return {
         id: report
         for id, report in reports.items()
@@ -316,7 +319,10 @@ def better_members(reports: _Reports, index: LogIndex) -> dict[NodeId, StateRepo
 
 
 def _most_original(reports: _Reports) -> set[NodeId]:
-    """The members whose data has no unconfirmed replay, or else the member whose replay begins latest."""
+    """Return the members whose data includes no unconfirmed re-execution of old commands.
+
+    If there are none, return the member whose re-executed commands begin latest.
+    """
     originals = {id for id, report in reports.items() if not is_flagged(report)}
     if originals or not reports:
         return originals

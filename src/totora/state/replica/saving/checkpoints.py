@@ -30,7 +30,7 @@ from ..saver import SaveJob
 INTERVAL_NS: Final = 4_500_000_000
 BATCHES_MAX: Final = 20_000
 UNIT_BYTES: Final = 1 << 20
-"""A change is saved after `INTERVAL_NS` or `BATCHES_MAX` batches.
+"""The size of a state up to which a checkpoint is due `INTERVAL_NS` after a change, or after `BATCHES_MAX` batches.
 
 Both limits grow with the state, in multiples of this size, so that saving takes a constant share of processor time.
 """
@@ -42,7 +42,10 @@ STOP_NS: Final = 15_000_000_000
 """The checkpoint at a clean stop is given up after this time."""
 
 RESULTS_CHECKPOINTS: Final = 12
-"""A result is part of at least this many checkpoints, for clients that repeat a request."""
+"""The results of commands are saved in at least this many checkpoints, as long as the node still keeps them.
+
+Clients that repeat a request after a restart need them.
+"""
 
 REQUESTS_MAX: Final = 16
 PIN_NS: Final = 60_000_000_000
@@ -184,7 +187,7 @@ class Checkpoints:
 
     @property
     def has_changes(self) -> bool:
-        """Whether there is something to save."""
+        """Whether the state or its metadata has changed since it was last saved, and checkpoints are enabled."""
         is_newer = self._executed_index > max(self.index, self._lossy_index)
         return self.is_enabled and (is_newer or self._label != self._saved_label)
 
@@ -242,7 +245,7 @@ class Checkpoints:
 
     @property
     def _is_current(self) -> bool:
-        """Whether `newest` has what a new checkpoint would have."""
+        """Whether the newest checkpoint has the present state and metadata, so that a new one would add nothing."""
         needed_index = max(self._executed_index, self._progress.restored_index, self._context.snapshot_index)
         return (
             self.newest is not None
@@ -407,7 +410,7 @@ class Checkpoints:
             )
 
     def pin(self, checkpoint: Snapshot) -> Snapshot:
-        """Keep this file for a while, because somebody reads it."""
+        """Protect this checkpoint from removal for `PIN_NS`, because a peer or a client reads it. Returns it."""
         self._pinned[checkpoint] = self._context.clock.now_ns() + PIN_NS
         return checkpoint
 
