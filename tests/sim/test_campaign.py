@@ -279,6 +279,12 @@ def test_workers_ignore_sigint() -> None:
     assert not ignores_sigint()
 
 
+def test_error_of_a_task_is_not_taken_for_a_closed_pipe() -> None:
+    with workers(1) as executor:
+        for error in ValueError, OSError, EOFError, ConnectionError, BrokenPipeError:
+            assert type(executor.submit(exec, f"raise {error.__name__}").exception()) is error
+
+
 def test_workers_end_when_they_are_shut_down() -> None:
     """Killed workers complete no further task, and waiting tasks are cancelled."""
     executor = Workers(1)

@@ -191,10 +191,11 @@ def _work(connection: _End) -> None:
     while True:
         outcome: tuple[bool, Any]
         try:
-            fn, args, kwargs = connection.recv()
+            try:
+                fn, args, kwargs = connection.recv()
+            except (EOFError, ConnectionError):
+                return  # Only here do these errors mean a closed pipe. The task may raise them too.
             outcome = True, fn(*args, **kwargs)
-        except (EOFError, ConnectionError):
-            return
         except Exception as error:
             outcome = False, error
         try:
