@@ -104,6 +104,8 @@ def test_only_an_error_that_is_never_received_is_logged(dropped, caplog) -> None
     (text,) = [text for text in caplog.messages if "never received" in text and "is of type" in text]
     assert "answered 1 of" in text
     assert "complex" in text
+    (record,) = [record for record in caplog.records if record.getMessage() == text]
+    assert record.fields["node_address"].startswith("127.")
 
 
 def test_close_is_idempotent() -> None:
