@@ -60,7 +60,7 @@ _TARGETS: Final = {
 
 
 def end_of_prefix(prefix: bytes) -> bytes:
-    """The end of the range of all keys that begin with `prefix`: the first key after them.
+    """Return the end of the range of all keys that begin with `prefix`: the first key after them.
 
     A zero byte means: no end.
     """
@@ -275,7 +275,7 @@ class Etcd(ReadyMade[Store]):
 
 
 def _encoded(message: Message) -> bytes:
-    """Encode the request of a caller. Raises InvalidRequest."""
+    """Encode a request as protobuf. Raises InvalidRequest if a field has a wrong type or is out of range."""
     try:
         request = encode(message)
     except TypeError as error:

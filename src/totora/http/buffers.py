@@ -118,7 +118,7 @@ class Buffers:
     # -- responses
 
     def cost(self, size_bytes: int) -> int:
-        """Return how much a response counts, which is at most the size of the buffer.
+        """Return how many bytes a response counts towards the memory limit: at most the size of the buffer.
 
         So a single response of any size makes others wait, but does not end its connection.
         """

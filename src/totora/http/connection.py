@@ -16,8 +16,10 @@ from .protocol import Cancelled, DataReceived, Drained, Ended, Event, HttpConnec
 from .streams import Stream
 
 IDLE_S: Final = 20.0
-"""The time that a client has for the headers of a request, for each part of a body with HTTP/1.1, and for the last
-response.
+"""The timeout for a slow client.
+
+It applies to sending the headers of a request, or each part of a body with HTTP/1.1, and to reading the last response
+before the connection closes.
 """
 
 LATE_S: Final = 0.05

@@ -134,7 +134,7 @@ class Exchange(ABC):
             self.account.sent_bytes += size_bytes - before
 
     def charge(self, size_bytes: int) -> None:
-        """Count other memory that the handler needs for this request. The size is negative if it is freed."""
+        """Count memory that the handler needs besides the request itself. The size is negative if it is freed."""
         if not self.is_closed:
             self._charged_bytes += size_bytes
             self.account.add_requests(size_bytes)

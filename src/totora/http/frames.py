@@ -16,7 +16,7 @@ FRAME: Final = Struct(">HBBBI")
 """The first nine bytes of a frame: the length (24 bits), the type, the flags, and the stream."""
 
 FRAME_BYTES_MAX: Final = 16_384
-"""Maximum length of the rest of a frame, unless a setting allows more."""
+"""The maximum size of a frame's payload, unless a setting allows more."""
 
 # These numbers are the types of frames.
 DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS, PUSH_PROMISE, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = (
@@ -46,13 +46,13 @@ class ErrorCode(IntEnum):
 
 
 def frame(kind: int, flags: int, id: int, data: bytes) -> bytes:
-    """A complete frame."""
+    """Encode a frame of this kind for the stream `id`."""
     return FRAME.pack(len(data) >> 8, len(data) & 255, kind, flags, id) + data
 
 
 @lru_cache(maxsize=1_024)
 def header_frames(status: int, fields: Fields, flags: int = 0, start: bytes = b"") -> tuple[bytes, ...]:
-    """The frames with the headers of a response, or with trailers. Servers send the same ones again and again.
+    """Encode the headers of a response, or its trailers, as frames. They often repeat, so the result is cached.
 
     Join the returned parts with the number of the stream.
 

@@ -44,8 +44,9 @@ CONTINUATIONS_MAX: Final = 16
 
 PERIOD_S: Final = 10.0
 RESETS_MAX: Final = 20_000
-"""Maximum number of requests within a period that are refused, or that a client cancels before their answer. They cause
-work, but do not count as open.
+"""The maximum number of requests within `PERIOD_S` that are refused, or that a client cancels before their answer.
+
+They need their own limit, because they cause work but do not count towards `STREAMS_MAX`.
 """
 
 IDLE_FRAMES_MAX: Final = 1_000

@@ -13,7 +13,7 @@ from ..types import Address
 def checked_listener(
     address: str | Address, tls: ssl.SSLContext | None, extra: str, *, insecure_plaintext: bool
 ) -> Address:
-    """The address to listen on.
+    """Check that HTTP can be served at this address, and return its host and port.
 
     extra: the extra that installs the packages for HTTP.
 

@@ -90,7 +90,7 @@ class HttpConnection(ABC):
         """Process received data. It never raises an error. If the data is invalid, the connection is closed."""
 
     def events(self) -> list[Event]:
-        """What has happened since the last call, in order."""
+        """Return the events since the last call, in order."""
         events, self._events = self._events, []
         return events
 
@@ -100,7 +100,7 @@ class HttpConnection(ABC):
 
     @abstractmethod
     def output(self) -> bytes:
-        """The next data to send. It can produce events, too."""
+        """Return the next data to send. The call may add to `events`."""
 
     @property
     def is_paused(self) -> bool:
@@ -113,7 +113,7 @@ class HttpConnection(ABC):
         """Whether the client waits for the server: a request is complete, or its response has begun."""
 
     def late_output(self) -> bytes:
-        """Data that need not be sent at once. `output` contains it if there is other data."""
+        """Return data that may wait, such as answers to pings. `output` includes it if there is other data."""
         return b""
 
     @property

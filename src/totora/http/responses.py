@@ -31,8 +31,7 @@ FIRST_WINDOW_BYTES: Final = 65_535
 WINDOW_BYTES: Final = 1 << 20
 """The flow-control window of a connection, and of a large request for which the server has memory.
 
-Only streams wait for memory.
-If a connection did, all its requests could remain incomplete.
+Only streams wait for memory. If a connection did, all its requests could remain incomplete.
 """
 
 
@@ -131,7 +130,7 @@ class Http2Stream(Exchange):
 
 
 class ResponseWriter:
-    """What the server sends on one connection.
+    """Collects the frames that the server sends on one connection, within the limits of flow control.
 
     out: the data to send next. Frames that are not part of a response can be appended.
     streams: the open requests.

@@ -139,7 +139,7 @@ class TlsStream(Stream):
             self._transport.close()
 
     def _decrypt(self, parts: list[bytes]) -> None:
-        """Decrypt all complete records. Raises SSLError."""
+        """Decrypt all complete records. Raises SSLError if the handshake fails or a record is invalid."""
         try:
             if not self._is_ready:
                 self._tls.do_handshake()

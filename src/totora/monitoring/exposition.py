@@ -16,7 +16,7 @@ _ESCAPED_HELP: Final = str.maketrans({"\\": r"\\", "\n": r"\n"})
 
 
 def to_openmetrics(metrics: Iterable[Metric]) -> str:
-    """The metrics in the OpenMetrics format. Metrics without samples are left out."""
+    """Return the metrics in the OpenMetrics format. Metrics without samples are left out."""
     lines: list[str] = []
     for metric in metrics:
         if metric.samples:
@@ -28,7 +28,10 @@ def to_openmetrics(metrics: Iterable[Metric]) -> str:
 
 
 def to_text(metrics: Iterable[Metric]) -> str:
-    """The metrics in the text format 0.0.4. It knows no information metrics, and the names of counters include `_total`."""
+    """Return the metrics in the text format 0.0.4.
+
+    It knows no information metrics, and the names of counters include `_total`.
+    """
     lines: list[str] = []
     for metric in metrics:
         if metric.samples:

@@ -24,7 +24,7 @@ CUT_OFF_ELECTIONS: Final = 3
 
 
 class Readiness:
-    """Whether a node has executed everything that the leader had committed when it last answered.
+    """Checks whether a node has executed everything that the leader had committed when it last answered.
 
     A node stays ready during an election, or all hosts would drop out at once. After a start, it becomes ready once a leader has
     answered and the node has caught up. It is not ready while it is cut off, while its state is being verified or differs from a

@@ -1,7 +1,8 @@
 """A backup: one file with all data that a cluster had committed up to an entry, and with checksums.
 
-    BackupWriter: write chunks of a snapshot and batches of the log -> sync -> read back and verify -> give the file its
-    name open_backup -> Backup: verify the file, read its snapshot and its batches
+    BackupWriter: write chunks of a snapshot and batches of the log -> sync -> read back and verify -> give it its name
+
+    open_backup -> Backup: verify the file, read its snapshot and its batches
 
 An incomplete file is called `NAME.NUMBER.part`. No other writer uses that name, and the file is locked. So the next
 backup of the same name can remove files that a killed process left behind. The format of the file is described in
@@ -169,14 +170,17 @@ class Backup:
         return summary
 
     def _digest(self) -> blake2b:
-        """The digest of everything before the end block."""
+        """Return the digest of everything before the end block."""
         before = blake2b(digest_size=DIGEST_BYTES)
         for offset in range(0, self._end, READ_BYTES):
             before.update(self._file.pread(min(READ_BYTES, self._end - offset), offset))
         return before
 
     def snapshot(self) -> tuple[LogSummary, Iterator[bytes]]:
-        """The summary in the snapshot, and the parts of the snapshot, each verified. The backup must contain a snapshot."""
+        """Return the summary in the snapshot, and the parts of the snapshot, each verified.
+
+        The backup must contain a snapshot.
+        """
         within, snapshot = self._snapshot()
         with self._reading(self._start):
             return decode_summary(read_header(within)), self._parts(self._start, snapshot)
@@ -213,7 +217,10 @@ class Backup:
             yield from unread_parts(_Within(self._file, start, saved.size_bytes), saved)
 
     def batches(self) -> Iterator[Batch]:
-        """The batches of the log after the snapshot, each verified. There are no gaps, and the last entry is `Details.index`."""
+        """Yield the batches of the log after the snapshot, each verified.
+
+        There are no gaps, and the last entry is `Details.index`.
+        """
         with self._reading():
             yield from self._batches()
 

@@ -93,7 +93,7 @@ class Details(msgspec.Struct, frozen=True, array_like=True):
 
 @dataclass(frozen=True, slots=True)
 class BackupContents:
-    """The content of a verified backup.
+    """A description of a verified backup.
 
     entries: the number of entries of users after the snapshot.
     summary: the summary of the log up to its end.

@@ -107,7 +107,7 @@ async def back_up(
         # that is expected of that node, so the loop ends.
         while expected:
             address = max(expected, key=expected.__getitem__)
-            # When salvaging from nodes that have lost their directories, do not pass over the first, because it has the
+            # With `salvage`, do not pass over the first node for one with better confirmed data, because it has the
             # most entries.
             others = (each for other, each in expected.items() if other != address and not salvage)
             wanted = max([needs, *others])
@@ -283,8 +283,9 @@ class _Copy:
 
     @property
     def _node_timeout_ns(self) -> int:
-        """The timeout that requests pass to the node. It is a little shorter, so that the node can report
-        why it fails.
+        """The timeout that requests pass to the node.
+
+        It is a little shorter than this client's own timeout, so that the node can still report why it fails.
         """
         return self._timeout_ns - self._timeout_ns // 20
 

@@ -48,7 +48,7 @@ class Frozen:
     _checkpoints: CheckpointFiles
 
     def batches(self, first_index: LogIndex, last_index: LogIndex) -> Generator[Batch]:
-        """The batches in the log, from the one that contains `first_index` to the one that contains `last_index`.
+        """Yield the batches in the log, from the one that contains `first_index` to the one that contains `last_index`.
 
         Begins with the first batch, or ends with the last one, if the log does not contain these indexes. Raises StorageError.
         """
@@ -60,7 +60,7 @@ class Frozen:
             index = batches[-1].last_index + 1
 
     def snapshots(self) -> list[Snapshot]:
-        """The snapshots whose next entry the log still has, the oldest first."""
+        """Return the snapshots whose next entry the log still has, the oldest first."""
         found = (
             each for each in self._files.found() if each.last_included_index >= self.recovered.base_index
         )
@@ -72,13 +72,11 @@ class Frozen:
         return self._files.times_ns
 
     def parts(self, snapshot: Snapshot) -> Iterator[bytes]:
-        """The parts of a snapshot, each verified. Raises StorageError."""
+        """Yield the parts of a snapshot, each verified. Raises StorageError if one is damaged or unreadable."""
         return self._files.parts(snapshot)
 
     def checkpoints(self) -> dict[LogIndex, Callable[[], Iterator[bytes]]]:
-        """Return a function for each intact checkpoint of this log, by its last index, that reads its state like
-        `parts`.
-        """
+        """Return a function for each intact checkpoint of this log, by its last index, that yields its state."""
 
         def read(checkpoint: Snapshot) -> Iterator[bytes]:
             return state_of(self._checkpoints.parts(checkpoint))
@@ -102,8 +100,9 @@ class Frozen:
         return states | {each.last_included_index: partial(read, each) for each, _ in usable}
 
     def states(self) -> dict[LogIndex, Callable[[], Iterator[bytes]]]:
-        """Return a function that reads each checkpoint, and the snapshot that the log continues, by their
-        last indexes.
+        """Return a function that reads each saved state, by the last index in that state.
+
+        The saved states are the checkpoints, and the snapshot that the log continues.
         """
         states = self.checkpoints()
         if (snapshot := self.recovered.snapshot) is not None:
@@ -111,7 +110,7 @@ class Frozen:
         return states
 
     def back_up(self, disk: Disk, name: str, index: LogIndex) -> None:
-        """Write the log as a backup that a restore can cut after this entry. Raises StorageError."""
+        """Write a backup that can be restored up to `index`. Raises StorageError if reading or writing fails."""
         identity, recovered = self.identity, self.recovered
         earlier = [each for each in self.snapshots() if each.last_included_index <= index]
         snapshot = earlier[-1] if earlier else None
@@ -195,7 +194,10 @@ def frozen(disk: Disk, random: Random, *, checks_parts: bool = True) -> Generato
 
 @contextmanager
 def _locked(disk: Disk) -> Generator[None]:
-    """Hold the lock, so that no node starts in the meantime. If the directory cannot be locked, no node can run there either."""
+    """Lock the data directory, so that no node starts in the meantime.
+
+    If the directory cannot be locked, no node can run there either.
+    """
     lock: Lock | None = None
     if LOCK in disk.list():
         try:

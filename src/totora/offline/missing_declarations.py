@@ -89,8 +89,9 @@ def find_conflicts(
 
 
 def _without_implied(conflicts: Sequence[Conflict], *catalogs: Catalog) -> list[Conflict]:
-    """Leave out conflicts about objects that are added and removed with others: the leases, and the parts
-    of a queue.
+    """Return the conflicts without those about internal objects, such as the leases and the parts of a queue.
+
+    These are added and removed together with the user's objects, so they need no declaration.
     """
     listed = {each for conflict in conflicts for each in conflict.missing if each.place == "objects"}
     with_values = {name for catalog in catalogs for name, types in catalog.objects.items() if types.values}

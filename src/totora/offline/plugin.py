@@ -29,10 +29,13 @@ class CheckedObjects(Protocol):
     classes: Sequence[type]
 
     def require_migrations(self) -> None:
-        """Check that no class has replaced a migration, which would then never run. Raises ConfigurationError."""
+        """Check that no class has replaced a migration, which would then never run.
+
+        Raises ConfigurationError if one has.
+        """
 
     def executed_again(self, batches: Iterable[Batch]) -> Iterator[LogIndex]:
-        """The first index of each batch whose effect depends on the code of the program."""
+        """Yield the first index of each batch whose effect depends on the code of the program."""
         ...
 
     def way_back(self, found: Frozen, execute_on: str | None) -> tuple[str | None, str | None]:

@@ -93,7 +93,10 @@ def rescue(disk: Disk, random: Random, segment_bytes: int, now_ns: int) -> Recov
 
 
 def _snapshot(disk: Disk) -> Kept | None:
-    """The newest valid snapshot. Damaged ones are ignored here: the next start of the node and `verify` report them."""
+    """Return the newest valid snapshot.
+
+    Damaged ones are ignored here: the next start of the node and `verify` report them.
+    """
     files = SnapshotFiles(disk)
     files.inspect()
     return files.newest(lambda damage: None)

@@ -220,7 +220,7 @@ def _fill(
 
 
 def _single_member(configuration: Configuration, single_member: Member, cluster_id: bytes) -> Configuration:
-    """The configuration of the new cluster. All other members are listed as removed."""
+    """Return the configuration of the new cluster. All other members are listed as removed."""
     others = sorted(member.id for member in configuration.members if member.id != single_member.id)
     earlier = [id for id in configuration.removed if id not in configuration.demoted]
     gone = [id for id in (*earlier, *others) if id != single_member.id]
@@ -237,7 +237,7 @@ def _single_member(configuration: Configuration, single_member: Member, cluster_
 def initial_batches(
     single_member: Configuration, term: Term, last_index: LogIndex, summary: LogSummary, now_ns: int
 ) -> tuple[Batch, ...]:
-    """The batches after the last entry of the copy: the configuration of the new cluster, then the skipped indexes.
+    """Build the batches that follow a restored log: the configuration of the new cluster, then the skipped indexes.
 
     summary: the summary of the copy. Its version and its feature level stay in force, so that the state does not
         change.
@@ -283,7 +283,10 @@ def _keep_snapshot(
 def _write_log(
     log: WriteAheadLog, batches: Iterable[Batch], base: Base | None, single_member: Configuration
 ) -> None:
-    """Write the entries of the users unchanged. Each configuration of the old cluster is replaced by that of the new one."""
+    """Write the batches of a backup to the new log.
+
+    Each configuration of the old cluster is replaced by that of the new one.
+    """
     if base is not None:
         log.write([Persist(1, None, None, (), base.index, base)])
     group: list[Batch] = []

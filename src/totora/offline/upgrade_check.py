@@ -187,7 +187,7 @@ def check_upgrade(
 def replayed_copy(
     source: Path, machine: Any, entry_type: Any, index: LogIndex | None = None
 ) -> Generator[Path]:
-    """A temporary data directory in which the machine has executed the log of the source, but no new migration.
+    """Yield a temporary data directory in which the machine has executed the log of the source, but no new migration.
 
     machine: a stored one must have `open`. index: the last entry to execute; None: all.
 
@@ -270,8 +270,8 @@ def _unchecked(found: Frozen, local: LocalMachine | None, objects: CheckedObject
     entries = [each for each in map(checksum_entry_in, recovered.tail) if each and each.program]
     if local is None or local.program in (LIBRARY_ONLY, entries[-1].program if entries else None):
         return None
-    # Only the start shows whether a machine on disk executes commands again. If it does not, `check_upgrade` drops this
-    # reason.
+    # Only the trial start shows whether a state machine on disk executes commands again. If it does not,
+    # `check_upgrade` ignores this result.
     if not local.is_in_memory:
         return _EXECUTED_AGAIN
     if local.takes_snapshots and not local.signature.has_objects and not _restores_exactly(found, local):
@@ -295,14 +295,14 @@ def _unchecked(found: Frozen, local: LocalMachine | None, objects: CheckedObject
 
 
 def _executed_again(batches: Iterable[Batch], objects: CheckedObjects | None) -> Iterator[LogIndex]:
-    """The first index of each batch whose effect depends on the code of the program."""
+    """Yield the first index of each batch whose effect depends on the code of the program."""
     if objects is not None:
         return objects.executed_again(batches)
     return (batch.first_index for batch in batches if batch.kind == Kind.ENTRIES)
 
 
 def _restores_exactly(found: Frozen, local: LocalMachine) -> bool:
-    """Whether a custom state machine that restores the newest saved state gives the same snapshot again.
+    """Return whether a custom state machine that restores the newest saved state gives the same snapshot again.
 
     This is checked because such a machine has no schemas that a start could compare.
     """
@@ -315,7 +315,7 @@ def _restores_exactly(found: Frozen, local: LocalMachine) -> bool:
 
 
 def _run(check: Coroutine[Any, Any, tuple[str, ...]]) -> tuple[str, ...]:
-    """Run on a new event loop, in another thread if this one has a loop already."""
+    """Run a coroutine on a new event loop, in another thread if this one has a loop already."""
     if not _has_loop():
         return asyncio.run(check)
     with ThreadPoolExecutor(1) as thread:

@@ -113,7 +113,7 @@ class _Appending:
         self._failure: asyncio.Future[tuple[_Group, RaftError]] | None = None
 
     async def run(self) -> None:
-        """Append all lines. Raises Failed, with the reason and `account`."""
+        """Append all lines. If one fails, raises Failed with the reason and the number of appended lines."""
         self._failure = asyncio.get_running_loop().create_future()
         await self._client.start()
         sending = asyncio.ensure_future(self._send(self._failure))

@@ -458,7 +458,7 @@ def _showing(step: str, found: Backup) -> AbstractContextManager[None]:
 def _load_rows(found: Backup, details: Details) -> None:
     """Check that SQLite can load the saved states of a backup, which their checksums do not show.
 
-    Only the states that a restore keeps are loaded. Raises StorageError.
+    Only the states that a restore keeps are loaded. Raises StorageError if one cannot be loaded.
     """
     states = [] if details.checkpoint is None else [state_of(found.checkpoint())]
     if details.snapshot is not None and not details.checkpoint_replaces_log:

@@ -95,7 +95,10 @@ def certs(
 
 
 def _hosts_by_name(arguments: Sequence[str], nodes: dict[NodeId, Address]) -> dict[str, list[str]]:
-    """Parse `NAME[=HOST,...]`. Raises UsageError."""
+    """Return the hosts for each certificate, from arguments of the form `NAME[=HOST,...]` and from --nodes.
+
+    Raises UsageError if neither is given.
+    """
     if not arguments and not nodes:
         raise click.UsageError("give --nodes, or names such as: node-1 node-2 node-3 client")
     listed = {f"node-{id}": [host] for id, (host, _) in nodes.items()}

@@ -147,7 +147,7 @@ def _account(work: Import) -> str:
 
 
 async def _chunks(file: BufferedReader) -> AsyncIterator[bytes]:
-    """The data of a file or a pipe, and an empty chunk at its end."""
+    """Yield the data of a file or a pipe, and an empty chunk at its end."""
     progress, step, status, read_bytes = Progress(), "checking the file", os.fstat(file.fileno()), 0
     progress(step, 0)
     async for chunk in streams.Source(file.fileno(), file.name).chunks():
@@ -159,7 +159,10 @@ async def _chunks(file: BufferedReader) -> AsyncIterator[bytes]:
 
 
 def _lines(splitter: Splitter, chunk: bytes, memory_mib: int) -> Iterator[tuple[int, str]]:
-    """The lines that are not blank, with their numbers. Files that were joined may have a byte-order mark in any line."""
+    """Yield the lines that are not blank, with their numbers.
+
+    Files that were joined may have a byte-order mark in any line.
+    """
     for line in splitter.feed(chunk) if chunk else splitter.end():
         if need_mib := excess_mib(line, memory_mib):
             raise Failed(

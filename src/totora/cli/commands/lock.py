@@ -281,7 +281,7 @@ def _print(what: str) -> None:
 async def _run(command: Sequence[str], held: Held, **variables: str) -> int:
     """Run the command and return its exit code as a shell does. If this is cancelled, all processes of the command end first.
 
-    Raises Failed, Interrupted.
+    Raises the errors of `run_job`.
     """
     return await run_job(
         command, {**variables, "TOTORA_TOKEN": str(held.token)}, GRACE_S, held.ttl_ns / 1e9 / 10

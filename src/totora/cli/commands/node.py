@@ -134,7 +134,7 @@ def run_node(
 
 
 def _etcd_server(options: NodeOptions, objects: Sequence[Listed]) -> _Server:
-    """The server for etcd's API. Raises UsageError."""
+    """Return a context manager that serves etcd's API if --etcd is given. Raises UsageError for invalid options."""
     if options.etcd is None:
         if options.etcd_advertise or options.etcd_name or options.etcd_token_ttl:
             raise click.UsageError("--etcd-advertise, --etcd-name and --etcd-token-ttl need --etcd HOST:PORT")
@@ -143,7 +143,7 @@ def _etcd_server(options: NodeOptions, objects: Sequence[Listed]) -> _Server:
 
 
 def _monitor(security: Security, http: ListenerOptions | None) -> Callable[[Node[Any]], _Server]:
-    """The server for metrics, health checks and the live page."""
+    """Return a function that creates a node's server for metrics, health checks and the status page."""
     if http is None:
         return nullcontext
     from ...monitoring import Monitor

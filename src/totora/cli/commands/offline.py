@@ -45,7 +45,7 @@ def verify(data_dir: Path, as_json: bool) -> None:
             account = _summary(found, data_dir)
             damages = [str(damage) for damage in (*found.damages(), *_sqlite_damages(data_dir))]
     except StorageError as error:
-        # The newest segment is damaged, or a segment is missing. Then nothing else is known.
+        # The directory cannot be opened, for example because a segment is missing, so only this damage is reported.
         account, damages = {}, [str(error)]
     if as_json:
         print(to_json({"sound": not damages, "damages": damages, **account}))

@@ -52,7 +52,7 @@ def replay(trace: Path, output: str | None, as_json: bool) -> None:
 
 
 def failures_of(verdict: Verdict) -> list[Failure]:
-    """The step that the specification refused, as a failure for the page."""
+    """Return the step that the specification refused, as a failure for the page."""
     refused = verdict.refused
     if refused is None:
         return []

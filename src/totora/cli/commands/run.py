@@ -74,8 +74,8 @@ _CLUSTER_OPTIONS: Final = ("node_id", "discover", "join", *ClusterConfig.__struc
 def _load(context: click.Context, parameter: click.Parameter, name: str) -> Service | None:
     """Import the user's service, and put its configuration into environment variables before click reads those.
 
-    With --dev, the variables are removed instead. Its first process gets None, because only the child that runs the
-    node imports the service.
+    With --dev, the variables are removed instead. The parent process of --dev gets None, because only the child that
+    runs the node imports the service.
     """
     if IS_POSIX:
         # Record the inherited environment before importing the user's module, which may change it.

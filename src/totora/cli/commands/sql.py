@@ -107,7 +107,7 @@ def _transact(
 def _results_of(options: ClusterOptions, db: Connection, parts: list[Part]) -> Iterator[Result]:
     """Execute the statements, and yield the result of each.
 
-    Raises Failed if a statement has failed without an effect, and OutcomeUnknown.
+    Raises Failed if a statement has failed without an effect, and OutcomeUnknown if a commit may have taken effect.
     """
     done = 0
     try:

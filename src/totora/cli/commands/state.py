@@ -109,7 +109,10 @@ def _key_in(
 def _views(
     whole: Objects, owners: Sequence[str], attributes: Sequence[str], key: str | None
 ) -> dict[str, dict[str, View]]:
-    """The selected attributes by object. The user's classes come first, and the timers and idempotency keys last."""
+    """Return the selected attributes by object.
+
+    The user's classes come first, and the timers and idempotency keys last.
+    """
     reader = AttributeReader(whole, None if key is None else WantedKey(key))
     objects = whole.objects if owners or attributes else whole.in_use()
     found = {}

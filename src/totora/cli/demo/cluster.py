@@ -116,7 +116,7 @@ class LocalCluster:
     async def start(
         self, id: NodeId, *, nodes: dict[NodeId, Address] | None = None, join: bool = False
     ) -> NodeProcess:
-        """Start a node process and wait for its first status. Raises NodeFailed.
+        """Start a node process and wait for its first status. Raises NodeFailed if it ends before that.
 
         nodes: the list of nodes that it gets. Default: all nodes.
         join: whether the node waits until it is added to the cluster.
@@ -170,7 +170,7 @@ class LocalCluster:
     async def caught_up(self, id: NodeId) -> None:
         """Wait until the node has committed everything that the leader had committed at the time of the call.
 
-        Raises NodeFailed.
+        Raises NodeFailed if its process ends.
         """
         process = self.processes[id]
         goal: int | None = None

@@ -30,7 +30,7 @@ from .views import JsonView, PlainView, Scene, View
 
 NODES: Final = 3
 SEGMENT_BYTES: Final = 4 << 20
-"""The size of the log's files in the demo. It is small, so that even a short text fills several."""
+"""The size of the log's files in the demo. It is small, so that the default text fills several."""
 
 KILL_AT: Final = 0.5
 RESTART_AT: Final = 0.7

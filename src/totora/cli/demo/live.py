@@ -48,7 +48,7 @@ BESIDE_BAR: Final = 42
 """The columns of the row that are not available for the progress bar."""
 
 LINES_ABOVE_EVENTS: Final = 10
-"""The number of lines above the events."""
+"""The number of terminal lines that are reserved for the title, the table of nodes and the progress bar."""
 
 
 class LiveView:

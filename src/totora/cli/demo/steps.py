@@ -36,7 +36,7 @@ class Script(ABC):
         self._read = read
 
     async def run(self) -> None:
-        """Run all steps. Raises Failed."""
+        """Run all steps. Raises Failed if a step fails or hangs, or if a node ends unexpectedly."""
         with self._view:
             try:
                 async with asyncio.timeout(HANG_S):
@@ -53,7 +53,7 @@ class Script(ABC):
     async def _steps(self) -> None: ...
 
     def _background(self) -> Sequence[Coroutine[Any, Any, None]]:
-        """Coroutines that run until the last step has ended."""
+        """Return the coroutines to run in the background until the last step has ended."""
         return ()
 
     def _refresh(self) -> None:  # noqa: B027 - subclasses that show only events need not override it

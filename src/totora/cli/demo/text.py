@@ -23,7 +23,7 @@ class Text(msgspec.Struct, frozen=True):
 def load(file: Path | None, entries: int) -> Text:
     """Return the lines of `file`. Without a file, return the lines of this project, repeated to `entries` lines.
 
-    Raises Failed, OSError.
+    Raises Failed if the file is empty or has an invalid line, and OSError if it cannot be read.
     """
     if file is not None:
         try:

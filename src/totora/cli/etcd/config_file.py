@@ -59,7 +59,10 @@ for _kind in ("bool", "float", "int", "timestamp", "value"):
 
 
 def read_file(file: Path) -> Flags:
-    """Read the flags in etcd's configuration file. As in etcd, unknown keys are no error. Raises Unusable."""
+    """Read the flags in etcd's configuration file.
+
+    As in etcd, unknown keys are no error. Raises Unusable if the file is unreadable or invalid.
+    """
     values: dict[str, str] = {}
     spellings: dict[str, str] = {}
     unknown: list[str] = []
@@ -106,14 +109,17 @@ def _entries(file: Path, document: object) -> Iterator[tuple[str, str | None, ob
 
 
 def _items(mapping: object, where: str) -> list[tuple[str, object]]:
-    """The keys in lower case, because etcd ignores their case, and their values."""
+    """Return the items of a mapping in the file, with the keys in lower case, because etcd ignores their case."""
     if not isinstance(mapping, dict | None):
         raise Unusable(f"{where} needs lines such as `key: value`")
     return [(str(key).lower(), value) for key, value in cast("dict[Any, object]", mapping or {}).items()]
 
 
 def _load(file: Path) -> object:
-    """Read a configuration file as JSON, or else as YAML, of which only the first document counts. Raises Unusable."""
+    """Read a configuration file as JSON, or else as YAML, of which only the first document counts.
+
+    Raises Unusable if it is unreadable, too large or invalid.
+    """
     try:
         with file.open("rb") as opened:
             data = opened.read(FILE_BYTES_MAX + 1)

@@ -60,7 +60,10 @@ class Configuration:
 
 
 def translate(flags: Flags) -> Configuration:
-    """Check the flags, and note those without an effect in `flags.ignored`. Raises Unusable, ConfigurationError."""
+    """Convert etcd's flags to a `Configuration`, and note those without an effect in `flags.ignored`.
+
+    Raises Unusable or ConfigurationError if a flag is invalid or not supported.
+    """
     require_supported(flags)
     _ignore_others(flags)
     require_no_conflict(flags)

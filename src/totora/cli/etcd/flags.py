@@ -89,7 +89,7 @@ class Flags:
         return name in self.values
 
     def spelling(self, name: str) -> str:
-        """The name of a flag for messages."""
+        """Return the name of a flag for messages."""
         return f"{self._written(name)} in {self.file}" if self.file else self._written(name)
 
     def _written(self, name: str) -> str:
@@ -101,7 +101,7 @@ class Flags:
             self.ignored.setdefault(why, []).extend(given)
 
     def invalid(self, name: str, expected: str) -> Unusable:
-        """The error for a value that is not what the flag needs."""
+        """Return the error for a value that is not what the flag needs."""
         return Unusable(f"{self.spelling(name)} is {self.text(name)[:SHOWN_CHARS_MAX]!r}: give {expected}")
 
     def text(self, name: str, default: str = "") -> str:

@@ -25,7 +25,7 @@ _DEFAULTS: Final = {
 
 
 def listening_urls(flags: Flags, name: str) -> list[Url]:
-    """The URLs of one of the flags for listening, or its default. Raises Unusable."""
+    """Return the URLs in a `--listen-...` flag, or its default. Raises Unusable if one is invalid."""
     return flags.urls(name, _DEFAULTS[name])
 
 
@@ -62,7 +62,9 @@ def _resolved(host: str) -> set[object]:
 
 @contextmanager
 def with_chosen_ports(flags: Flags) -> Generator[Flags]:
-    """The flags with a free port in place of each port 0. Raises Unusable, OSError.
+    """Yield the flags with a free port in place of each port 0.
+
+    Raises Unusable for an invalid URL, and OSError if no port can be reserved.
 
     The node must know its port before it listens, because that is stored with the members. An advertised port 0 stands for
     the port on which the member listens.
@@ -80,7 +82,10 @@ def with_chosen_ports(flags: Flags) -> Generator[Flags]:
 
 
 def _free_port(reserved: ExitStack) -> int:
-    """A port that is free on all interfaces. The socket does not listen, and only keeps the system from choosing it again."""
+    """Return a port that is free on all interfaces.
+
+    A bound socket in `reserved` keeps the system from choosing it again.
+    """
     sock = reserved.enter_context(socket.socket())
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     sock.bind(("", 0))

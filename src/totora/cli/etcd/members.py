@@ -55,7 +55,10 @@ def has_state_new(flags: Flags) -> bool:
 
 
 def listed_addresses(flags: Flags) -> list[list[Address]]:
-    """The addresses of each member with a name in the initial cluster. After the first start, that flag may be invalid."""
+    """Return the addresses of each named member in --initial-cluster.
+
+    The result is empty if that flag is invalid, which is no error after the first start.
+    """
     by_name: dict[str, list[Address]] = {}
     with suppress(Unusable):
         for name, url in _listed(flags):
@@ -64,7 +67,9 @@ def listed_addresses(flags: Flags) -> list[list[Address]]:
 
 
 def find_members(flags: Flags, tls: ssl.SSLContext | None) -> InitialMembers:
-    """The ID of this node, and where it finds the others. Raises Unusable, Failed, ConfigurationError, OSError.
+    """Find the ID of this node and the addresses of members, from its data directory, its flags or the cluster.
+
+    Raises Unusable or ConfigurationError for invalid flags or data, Failed if it cannot join, and OSError.
 
     tls: the context for connections to other members.
     """
@@ -95,7 +100,10 @@ def find_members(flags: Flags, tls: ssl.SSLContext | None) -> InitialMembers:
 
 
 def founders(flags: Flags) -> InitialMembers:
-    """The members of a new cluster. Each uses the first of its URLs. Raises Unusable, ConfigurationError."""
+    """Return the members of a new cluster.
+
+    Each uses the first of its URLs. Raises Unusable or ConfigurationError if the list is invalid.
+    """
     _require_listed(flags, all)
     addresses = {name: url.address for name, url in reversed(_listed(flags))}
     if "" in addresses:
@@ -141,7 +149,7 @@ def _founders_if_valid(flags: Flags) -> InitialMembers | None:
 
 
 def _ask(others: Sequence[Address], tls: ssl.SSLContext | None, *, if_running: bool) -> Membership | None:
-    """Ask the other members for the list of members, as a majority confirms it. Raises RaftError.
+    """Ask the other members for the list of members, as a majority confirms it. Raises RaftError if none does.
 
     An outdated list could hide that this member has started before.
 
@@ -189,7 +197,10 @@ def _is_awaited(id: NodeId, members: Iterable[MemberStatus]) -> bool:
 
 
 def _listed(flags: Flags) -> list[tuple[str, Url]]:
-    """The names and URLs in the initial cluster, sorted. A member that was added and has not started has no name."""
+    """Return the names and URLs in the initial cluster, sorted.
+
+    A member that was added and has not started has no name.
+    """
     if "initial-cluster" not in flags:
         return [(flags.text("name", "default"), url) for url in _advertised(flags)]
     listed: list[tuple[str, Url]] = []
@@ -204,7 +215,7 @@ def _listed(flags: Flags) -> list[tuple[str, Url]]:
 
 
 def _advertised(flags: Flags) -> list[Url]:
-    """The URLs at which the others reach this member. Default: those that it listens on."""
+    """Return the URLs at which the others reach this member. Default: those that it listens on."""
     return flags.urls("initial-advertise-peer-urls") or [
         url._replace(address=("localhost", url.address[1])) if url.is_everywhere else url
         for url in peer_urls(flags)
@@ -212,7 +223,7 @@ def _advertised(flags: Flags) -> list[Url]:
 
 
 def _require_listed(flags: Flags, enough: Callable[[Iterable[bool]], bool]) -> list[Url]:
-    """The URLs of this member in the initial cluster. Raises Unusable if it is missing, or advertises others.
+    """Return the URLs of this member in the initial cluster. Raises Unusable if it is missing, or advertises others.
 
     enough: whether `all` advertised URLs must be listed, or `any`.
     """

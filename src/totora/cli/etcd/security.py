@@ -30,7 +30,10 @@ def require_supported(flags: Flags) -> None:
 
 
 def client_context(flags: Flags) -> ssl.SSLContext:
-    """Return the TLS context of the ports for clients and metrics. Raises Unusable, ConfigurationError."""
+    """Return the TLS context of the ports for clients and metrics.
+
+    Raises Unusable or ConfigurationError if a flag or a file is missing or invalid.
+    """
     certificate, key = _required(flags, "an https URL for clients", "cert-file", "key-file")
     if flags.is_true("client-cert-auth"):
         _required(flags, flags.spelling("client-cert-auth"), "trusted-ca-file")
@@ -39,7 +42,10 @@ def client_context(flags: Flags) -> ssl.SSLContext:
 
 
 def peer_contexts(flags: Flags) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-    """The contexts of the node as a server and as a client. Raises Unusable, ConfigurationError."""
+    """Return the node's TLS contexts for accepting connections from other members, and for opening them.
+
+    Raises Unusable or ConfigurationError if a flag or a file is missing or invalid.
+    """
     names = "peer-cert-file", "peer-key-file", "peer-trusted-ca-file"
     certificate, key, authority = _required(flags, "an https URL for peers", *names)
     skip = "peer-skip-client-san-verification"
@@ -86,7 +92,10 @@ def _adjustment(flags: Flags, check: HostCheck | None) -> Callable[[ssl.SSLConte
 
 
 def _ciphers(flags: Flags) -> list[str]:
-    """OpenSSL's names for the suites of TLS 1.2. Those that Python does not enable by default are left out."""
+    """Return OpenSSL's names for the TLS 1.2 suites in --cipher-suites.
+
+    Those that Python does not enable by default are left out.
+    """
     enabled = {each["name"] for each in ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).get_ciphers()}
     ciphers: list[str] = []
     left_out: list[str] = []

@@ -14,7 +14,10 @@ from .table import KNOWN, SUPPORTED, SWITCHES
 
 
 def parse_words(words: Sequence[str]) -> dict[str, str]:
-    """Parse a command line as Go's package `flag` does. The last value of a flag counts. Raises UsageError."""
+    """Parse a command line as Go's package `flag` does.
+
+    The last value of a flag counts. Raises UsageError for an unknown flag or a missing value.
+    """
     given: dict[str, str] = {}
     rest = iter(words)
     for word in rest:
@@ -42,10 +45,10 @@ def _no_flag(word: str) -> click.UsageError:
 
 
 def collect(given: Mapping[str, str], environment: Mapping[str, str]) -> Flags:
-    """Collect etcd's flags from the command line, the environment and a configuration file. Raises Unusable.
+    """Collect etcd's flags from the command line, the environment and a configuration file.
 
-    If a file is named, it alone counts. Otherwise a flag must not be both on the command line and in a variable. An
-    empty value stands for the default.
+    If a file is named, it alone counts. Otherwise a flag must not be both on the command line and in a variable, or
+    Unusable is raised, as it is for an invalid file. An empty value stands for the default.
 
     given: the flags on the command line.
     """

@@ -36,7 +36,7 @@ class Call(msgspec.Struct, omit_defaults=True):
         return escape(f"{self.object}.{self.command}({', '.join(arguments)}){key}{timer}")
 
     def has(self, wanted: WantedKey) -> bool:
-        """Whether --key matches the call's idempotency key, one of its arguments, or the key of a record that it
+        """Return whether --key matches the call's idempotency key, one of its arguments, or the key of a record that it
         imports.
         """
         if self.object == RECORDS and isinstance(self.arguments, dict):

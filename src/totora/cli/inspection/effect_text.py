@@ -27,7 +27,7 @@ def outcome_text(outcome: dict[str, Any] | None) -> str | None:
 
 
 def effect_text(effect: Effect) -> str:
-    """An effect as a line that is not escaped yet."""
+    """Format an effect of a call, such as a written row, as a line that is not escaped yet."""
     place = f"{effect.get('object')}.{effect.get('attribute')}"
     place += f"[{to_json(effect['key'])}]" if "key" in effect else ""
     return _TEXTS[effect["kind"]].format_map(effect | {"place": place, "value": to_json(effect.get("value"))})

@@ -182,7 +182,7 @@ class EntryPrinter:
 
 
 def _without_type(data: bytes) -> Any:
-    """An entry as arrays and objects, with bytes as base64."""
+    """Decode an entry without its type, into JSON arrays and objects, with bytes as base64."""
     try:
         return msgspec.to_builtins(msgspec.msgpack.decode(data), str_keys=True)
     except (TypeError, ValueError, RecursionError):

@@ -60,7 +60,10 @@ class TypedCallReader(CallReader):
 
 
 def _imported(sources: dict[Name, Source], names: tuple[Name, ...], change: RecordChange) -> dict[str, Any]:
-    """A record of an import, with the value that it was to replace. Raises ValueError if the objects cannot decode it."""
+    """Convert a record of an import to JSON, with the value that it was to replace.
+
+    Raises ValueError if the objects cannot decode it.
+    """
     try:
         source = sources[names[change.source]]
         found: dict[str, Any] = {"object": source.owner}

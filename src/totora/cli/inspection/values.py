@@ -18,7 +18,7 @@ _EPOCH: Final = datetime.fromtimestamp(0, UTC)
 
 
 def shown_as(hint: Any) -> Callable[[Any], Any]:
-    """Returns a function that gives the JSON form of a value of this type."""
+    """Return a function that gives the JSON form of a value of this type."""
     try:
         form = JsonForm(hint)
     except (TypeError, NameError):
@@ -35,7 +35,7 @@ def shown_as(hint: Any) -> Callable[[Any], Any]:
 
 
 def decoded_by(decode: Callable[[bytes], Any], hint: Any) -> Callable[[bytes], Any]:
-    """Returns a function that gives the JSON form of an encoded value of this type."""
+    """Return a function that gives the JSON form of an encoded value of this type."""
     show = shown_as(hint)
 
     def read(data: bytes) -> Any:
@@ -51,7 +51,7 @@ decode_untyped: Final = decoded_by(msgspec.msgpack.decode, Any)
 
 
 def time_of(utc_ns: int) -> object:
-    """The JSON form of the time of a timer."""
+    """Return the JSON form of the time of a timer."""
     try:
         return msgspec.to_builtins(_EPOCH + timedelta(microseconds=utc_ns // 1_000))
     except OverflowError:
@@ -83,5 +83,5 @@ class WantedKey:
         return None
 
     def matches(self, key: Any) -> bool:
-        """Whether a key, given in its JSON form, is the wanted one."""
+        """Return whether a key, given in its JSON form, is the wanted one."""
         return key == self._text if isinstance(key, str) else to_json(key) == self._json

@@ -48,7 +48,7 @@ _ANY_AGE: Final = Stale(SECONDS_MAX)
 
 @asynccontextmanager
 async def client_of(options: ClusterOptions, whole: Objects) -> AsyncGenerator[Client[Any]]:
-    """A client for these objects. Raises Failed, with the reason, for the errors of totora within the block."""
+    """Yield a client for these objects. Raises Failed, with the reason, for the errors of totora within the block."""
     async with calling(options, new_client(options, objects=whole)) as client:
         yield client
 
@@ -341,8 +341,8 @@ class Cluster:
     async def why_no_pieces(self, *, is_dry_run: bool) -> str | None:
         """Return why the cluster cannot take a large record in chunks, or None if it can.
 
-        This is tested with an empty chunk. A dry run must append no entry, so its None is certain only with
-        `has_catalog`.
+        This is tested with an empty chunk. A dry run must append no entry, so it only makes a prediction, whose None is
+        certain only with `has_catalog`.
         """
         if is_dry_run:
             return None if self._may_take_pieces() else PIECES_NEED

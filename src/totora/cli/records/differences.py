@@ -12,7 +12,7 @@ ABSENT: Final = object()
 
 
 def shown_value(source: Source, value: bytes) -> Any:
-    """A stored value in its JSON form, without secrets."""
+    """Return a stored value in its JSON form, without secrets."""
     try:
         return source.form.shown(source.decode(value))
     except ValueError:

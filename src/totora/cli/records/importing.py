@@ -142,7 +142,7 @@ class Import:
             )
 
     def notes(self) -> Iterator[str]:
-        """The notes and warnings to print once all lines of the import have been checked."""
+        """Yield the notes and warnings to print once all lines of the import have been checked."""
         if self.past is not None:
             yield from self.past.notes()
         yield from (f"warning: {each}" for each in self._unique.warnings())

@@ -155,7 +155,7 @@ class LaterChanges:
         return self._version_at_end if self._undone_writers == {MIGRATION} else 0
 
     def warnings(self) -> Iterator[str]:
-        """The warnings to print before the selected entries are undone."""
+        """Yield the warnings to print before the selected entries are undone."""
         if self.unnoted_until:
             yield (
                 f"up to entry {self.unnoted_until:,}, the log has the feature level of an earlier totora: if a command there has "

@@ -92,7 +92,7 @@ class LineFormat:
         return self._head | {"key": self._keys.to_json(self.source.decode_key(key))}
 
     def label(self, key: bytes) -> str:
-        """The name of a record for people, such as `Ledger.accounts["ann"]`."""
+        """Return the name of a record for people, such as `Ledger.accounts["ann"]`."""
         if self._keys is None:
             return escape(self.source.label)
         text = to_json(self.located(key)["key"])
@@ -100,7 +100,7 @@ class LineFormat:
         return f"{escape(self.source.label)}[{shown}]"
 
     def decoded(self, key: bytes, stored: bytes) -> Any:
-        """The value of a record. Raises Failed if it has another type."""
+        """Return the value of a record. Raises Failed if it has another type."""
         try:
             return self.source.decode(stored)
         except ValueError as error:
@@ -177,8 +177,9 @@ class LineFormat:
             _converted("value", partial(form.require_same, parse(text)["value"]), written)
         del written
         if self._is_set:
-            # Accept both digests. `digest` differs from that of the stored member if each decoding changes the value,
-            # and `unedited_digest` differs if its class has gained a field.
+            # The exported bytes of a set's member may match either of two digests. `digest` differs from that of the
+            # stored member if each decoding changes the value, and `unedited_digest` differs if its class has gained a
+            # field.
             digests = {digest, unedited_digest or digest}
             key = stored = self._member(data.get("encoded"), digests) or stored
         exported, is_from_here = self._stamp(data.get("exported"), key)

@@ -57,7 +57,7 @@ class Mistake:
         return bool(found)
 
     def unused_names(self) -> list[str]:
-        """The objects and commands of which `includes` has found no call, as with a typo."""
+        """Return the objects and commands of which `includes` has found no call, as with a typo."""
         objects = [
             name for name in self.objects if not any(is_selected(each, [name]) for each in self._used_objects)
         ]

@@ -16,7 +16,7 @@ from .cluster import Cluster
 
 
 def omitted(whole: Objects, cluster: Cluster, exported: Sequence[Source]) -> list[str]:
-    """The objects and attributes of this program, and those of the cluster, that the export leaves out."""
+    """Return the objects and attributes of this program, and those of the cluster, that the export leaves out."""
     names, owners = {each.name for each in exported}, {each.owner for each in exported}
     found = [
         name for name, each in whole.listed.items() if name not in owners and not isinstance(each, Leases)

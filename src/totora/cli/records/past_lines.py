@@ -83,7 +83,7 @@ class PastLines:
         )
 
     def notes(self) -> Iterator[str]:
-        """The notes and warnings to print once all lines of the import have been checked."""
+        """Yield the notes and warnings to print once all lines of the import have been checked."""
         deletions = sorted(self._deleted.values(), key=lambda each: -each.number)
         for each in deletions:
             yield f"to add: {count(each.number, 'record')} that {escape(each.command)} has deleted in {entries_text(each)}"

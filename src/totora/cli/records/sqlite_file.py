@@ -28,8 +28,9 @@ _INTEGERS: Final = range(-(2**63), 2**63)
 def sqlite_file(
     path: str, formats: Formats
 ) -> Generator[Callable[[Sequence[tuple[Source, Record]]], object]]:
-    """Create the tables of an export in a SQLite file, and yield a function that writes a page of records. Raises
-    Failed.
+    """Create the tables of an export in a SQLite file, and yield a function that writes a page of records.
+
+    Raises Failed if SQLite is missing or cannot write the file.
 
     path: an empty file. The caller syncs it after the block, or deletes it after an error. So it needs no journal.
     """

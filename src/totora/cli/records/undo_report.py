@@ -16,7 +16,7 @@ from .touches import Touch, Touches
 from .undoing import Action, Step, Undo
 
 SHOWN_MAX: Final = 50
-"""The maximum number of changes, and of partly undone entries, in the text of a plan.
+"""The maximum number of changes, and of partly undone entries, that `totora undo` lists as text.
 
 The text has all conflicts, and JSON has everything.
 """

@@ -90,7 +90,9 @@ class UndoWriter:
         self.entries: Final[list[LogIndex]] = []
 
     async def write(self, groups: list[list[Write]]) -> None:
-        """Write groups of records, if possible in one transaction. Raises Failed.
+        """Write groups of records, if possible in one transaction.
+
+        Raises Failed for a new conflict, unless the user has chosen to keep conflicts, or if the log has a gap.
 
         groups: from `Uniqueness.groups`. The rows of a group exchange unique values, so it is never divided.
         """
@@ -109,9 +111,9 @@ class UndoWriter:
         await self.write(rest[len(rest) // 2 :])
 
     def require_nothing_overwritten(self) -> None:
-        """Fail the command if the undo has overwritten a concurrent write, and has not put it back.
+        """Raise Failed if the undo has overwritten a concurrent write, and has not put it back.
 
-        That can happen to a write between the undo's last look at the log and its own entry. Raises Failed.
+        That can happen to a write between the undo's last look at the log and its own entry.
         """
         if self._overwritten:
             raise Failed(

@@ -179,7 +179,7 @@ class Uniqueness:
         return [*refused.items(), *self.dependents(list(refused), writes)]
 
     def dependents(self, kept: Sequence[Write], writes: Sequence[Write]) -> Iterator[tuple[Write, str]]:
-        """The other rows of a transaction that cannot be written if these keep their values, with the reasons."""
+        """Yield the rows in `writes` that a unique index refuses if the `kept` rows stay unchanged, with reasons."""
         query = f"SELECT other.number, name {_SAME_VALUE} WHERE own.number = ? AND own.had AND other.gets AND NOT other.had"
         others = {each.number: each for each in writes}
         for each in kept:

@@ -61,7 +61,9 @@ def run_campaign(
     folder: Path,
     as_json: bool,
 ) -> None:
-    """Run a campaign. Raises Failed if a run violated a property or could not be played, Interrupted, OSError.
+    """Simulate each plan with each seed in worker processes, and print the results.
+
+    Raises Failed if a run violated a property or could not be played, Interrupted after a signal, and OSError.
 
     folder: where the files of shrunk runs are written.
     """
@@ -195,7 +197,7 @@ def _failures(report: Report) -> list[Failure]:
 
 
 def read_case(file: Path) -> Case:
-    """Read a run from a file. Raises Failed, OSError."""
+    """Read a saved simulation run. Raises Failed if the file is invalid, and OSError if it cannot be read."""
     try:
         return load_case(file.read_bytes())
     except ValueError as error:
@@ -214,7 +216,9 @@ class ReplayFiles(NamedTuple):
 
 
 def replay_files(trace: str | None, history: str | None, case: str | None) -> ReplayFiles:
-    """Check the output paths that the user has given for a replay, and return them. Raises Failed, OSError.
+    """Check the output paths that the user has given for a replay, and return them.
+
+    Raises Failed or OSError if one cannot be used.
 
     case: the file that defines the run, which no output may overwrite.
     """

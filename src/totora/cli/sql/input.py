@@ -33,7 +33,7 @@ _BEGINNING_BYTES: Final = 64 << 10
 def text_of(argument: str | None) -> str:
     """Return the script of `totora sql`, from its argument, or from the standard input if that is None.
 
-    Raises UsageError, Unusable, OSError.
+    Raises UsageError if that input is a terminal, Unusable if the text is invalid or too large, and OSError.
     """
     # Python turns invalid bytes of a command line into surrogates. They are kept, so that `decode` reports them below.
     data = _standard_input() if argument is None else argument.encode(errors="surrogatepass")
@@ -93,7 +93,7 @@ def _standard_input() -> bytearray:
 
 
 def is_script(file: Path) -> bool:
-    """Whether a file begins with a statement of SQL. Raises OSError."""
+    """Whether a file begins with a statement of SQL. Raises OSError if it cannot be read."""
     with file.open("rb") as source:
         try:
             data = ToUtf8().feed(source.read(_BEGINNING_BYTES))

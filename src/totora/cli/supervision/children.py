@@ -273,12 +273,12 @@ async def _despite_cancellation(task: asyncio.Task[None]) -> None:
 async def run_job(
     command: Sequence[str], variables: Mapping[str, str], grace_s: float, last_grace_s: float
 ) -> int:
-    """Run a command under a lock, and return its exit code.
+    """Run the user's command for a caller that holds a lock, and return its exit code.
 
     grace_s: the time between SIGTERM and SIGKILL after a signal to this process.
     last_grace_s: that time if this is cancelled because the lock was lost, or if this process dies.
 
-    Raises Failed, and Interrupted if a signal has stopped the command.
+    Raises Failed if the command cannot be started or loses its supervisor, and Interrupted if a signal has stopped it.
     """
     async with supervised(command, variables, "job", grace_s, last_grace_s=last_grace_s) as child:
         try:

@@ -103,7 +103,7 @@ async def run_with_reloads(command: Sequence[str], grace_s: float, variables: Ma
     variables: the environment variables that a client needs. They are printed for use in another terminal, when the
         node has started.
 
-    Raises Failed.
+    Raises Failed if the command cannot be run, or if a node that had started ends by itself.
     """
     with temporary_directory("totora-dev-") as path:
         (clock := Path(path, "clock")).write_bytes(bytes(SHARED_BYTES))

@@ -67,7 +67,7 @@ async def until_ready(node: Node[Any]) -> None:
 
 
 def addresses_for_clients(membership: Membership, listed: Mapping[NodeId, Address]) -> dict[NodeId, Address]:
-    """All members, and the listed nodes that may become members.
+    """Return all members, and the listed nodes that may become members.
 
     A listed address has priority, because it is the one at which this host reaches the member. A node whose address
     another one has taken is left out.

@@ -59,7 +59,7 @@ class ServerWatch:
     async def __call__(self, node: Node[Any]) -> int:
         """Run the command once the node is ready, and restart it as needed.
 
-        Returns its exit code when totora should end. Raises Failed, OSError.
+        Returns its exit code when totora should end. Raises Failed or OSError if the last run has raised them.
         """
         with ignoring_server_signals():
             while True:

@@ -60,7 +60,9 @@ ENDING = signals_named("SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT")
 """The signals that ask a process to end."""
 
 REPORT_S = 5.0
-"""A signal went to the whole process group if totora reports it within this time after this process got it."""
+"""A signal counts as sent to the whole process group if totora reports it within this time after this
+process got it.
+"""
 
 REPEAT_S = 0.2
 """How long after this process got a signal a second report of it by totora still counts as sent to the process group.
@@ -290,7 +292,7 @@ class Supervisor:
         self._unreported.add(number)
 
     def _went_to_group(self, number: int) -> bool:
-        """Whether this process has also got the signal that totora reports."""
+        """Return whether this process has also got the signal that totora reports."""
         if number not in self._received:
             return False
         age_s = time.monotonic() - self._received[number]
@@ -431,7 +433,10 @@ def _readable(descriptors: list[int], timeout_s: float | None) -> list[int]:
 
 
 def _execute(command: list[str], environ: dict[bytes, bytes]) -> None:
-    """Replace this process as execvp(3) does. Unlike `os.execvp`, it runs a script without `#!`. Raises OSError."""
+    """Replace this process as execvp(3) does.
+
+    Unlike `os.execvp`, it runs a script without `#!`. Raises OSError if the command cannot be executed.
+    """
     name, code = command[0], errno.ENOENT
     for directory in [""] if "/" in name else os.get_exec_path() if name else []:
         path = os.path.join(directory, name)

@@ -48,7 +48,7 @@ async def supervised(
     *,
     gets_signals: bool = True,
 ) -> AsyncGenerator[Child]:
-    """Start a command. All its processes are stopped at the end of the block. Raises Failed.
+    """Start a command. All its processes are stopped at the end of the block. Raises Failed if it cannot start.
 
     grace_s: how long a node may take to end. Another command cannot be asked to end, so it is killed at once.
     gets_signals: whether it gets Ctrl-C from the console. If not, it must be a node that has called `stop_when_asked`.

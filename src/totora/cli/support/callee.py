@@ -31,7 +31,10 @@ _NUMBER: Final = re.compile(r"(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][-+]?[0-9]+)?
 
 
 def arguments_of(callee: Callee, words: Sequence[str]) -> BoundArguments:
-    """Convert words of the command line, each `JSON` or `NAME=JSON`, to the arguments of a call. Raises ValueError."""
+    """Convert words of the command line, each `JSON` or `NAME=JSON`, to the arguments of a call.
+
+    Raises ValueError if they do not fit its parameters.
+    """
     positional: list[str] = []
     named: dict[str, str] = {}
     for word in words:
@@ -57,7 +60,7 @@ def arguments_of(callee: Callee, words: Sequence[str]) -> BoundArguments:
 
 
 def _value_of(text: str, form: JsonForm) -> Any:
-    """Parse one argument of the command line as JSON, or else as plain text. Raises ValueError.
+    """Parse one argument of the command line as JSON, or else as plain text. Raises ValueError if it is invalid.
 
     Text needs no quotes, unless it could be a mistake in JSON or in an option.
     """

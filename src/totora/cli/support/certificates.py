@@ -65,7 +65,10 @@ def _alternative_name(name: str, host: str) -> x509.GeneralName:
 
 
 class Authority:
-    """The CA of a directory. It is created if there is none. All methods raise Failed, OSError."""
+    """The certificate authority (CA) of a directory, which is created if there is none.
+
+    Unusable certificates or keys raise Failed, and errors of the file system raise OSError.
+    """
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -164,7 +167,7 @@ class Authority:
         )
 
     def _key_of(self, name: str) -> _Key:
-        """The key in NAME.key, which is created if it does not exist."""
+        """Return the key in NAME.key, which is created if it does not exist."""
         path = self._directory / f"{name}.key"
         if not path.exists():
             pem = ec.generate_private_key(ec.SECP256R1()).private_bytes(

@@ -26,7 +26,7 @@ _DESCRIPTORS: Final = re.compile(r"/dev/fd|/proc/.+/fd")
 
 
 def destination(name: str | Path, writing: Writing, *, others: Iterable[str | Path | None] = ()) -> Path:
-    """Check an output path, and return the path to write to. Raises Failed, OSError.
+    """Check an output path, and return the path to write to. Raises Failed or OSError if it cannot be used.
 
     A symbolic link stays as it is, and its target gets the data.
 

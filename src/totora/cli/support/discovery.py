@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 def listed(
     id: NodeId | None, nodes: dict[NodeId, Address] | None, expect: int | None, advertise: Address | None
 ) -> tuple[NodeId, dict[NodeId, Address]]:
-    """Return the ID of this node and the list of nodes. Raises UsageError."""
+    """Return the ID of this node and the list of nodes. Raises UsageError for missing or conflicting options."""
     if expect is not None or advertise is not None:
         raise click.UsageError("--expect and --advertise belong to --discover")
     if id is None:
@@ -40,7 +40,10 @@ def discovered(
     udp: bool,
     join: bool,
 ) -> tuple[NodeId, Discovery]:
-    """Return the ID of this node and the settings for discovery. Raises UsageError."""
+    """Return the ID of this node and the settings for discovery.
+
+    Raises UsageError for missing or conflicting options.
+    """
     if has_list:
         raise click.UsageError("use either --nodes or --discover, not both")
     if expect is None:

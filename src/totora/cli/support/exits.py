@@ -50,7 +50,7 @@ class Interrupted(Exception):
 
 
 class Commands(click.Group):
-    """A group of commands that turns every error into the output and exit code that this module describes."""
+    """A group of commands that turns failures and signals into the output and exit code that this module describes."""
 
     def invoke(self, ctx: click.Context) -> Any:
         try:

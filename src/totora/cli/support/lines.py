@@ -75,7 +75,7 @@ class Splitter:
         self._to_utf8 = ToUtf8()
 
     def feed(self, chunk: bytes) -> Iterator[str]:
-        """Yield the lines that this chunk completes. Raises Failed after the last valid line."""
+        """Yield the lines that this chunk completes. Raises Failed at a line that is too long or invalid."""
         return self._split(self._to_utf8.feed(chunk))
 
     def _split(self, text: bytes) -> Iterator[str]:
@@ -106,6 +106,6 @@ class Splitter:
 
 
 def all_lines(data: bytes) -> list[str]:
-    """Split the data into lines. Raises Failed."""
+    """Split the data into lines. Raises Failed if one is too long or is not valid text."""
     splitter = Splitter()
     return [*splitter.feed(data), *splitter.end()]

@@ -42,7 +42,7 @@ class ListenerOptions:
     def context(self, security: Security) -> ssl.SSLContext | None:
         """Return the TLS context of the port, or None if it is not encrypted.
 
-        Raises UsageError, OSError, ConfigurationError.
+        Raises UsageError if it needs encryption and has none, and OSError or ConfigurationError for an unusable file.
         """
         if self.files is not None:
             return tls_server_context(*self.files)
@@ -118,7 +118,7 @@ def listener_options(name: str, purpose: str, *, encrypts_loopback: bool) -> Cal
 
 
 def _take_listener(name: str, options: dict[str, Any], encrypts_loopback: bool) -> ListenerOptions | None:
-    """Remove the options of a port from `options`, and combine them. Raises UsageError."""
+    """Remove the options of a port from `options`, and combine them. Raises UsageError if they do not fit together."""
     address, is_plaintext = options.pop(name), options.pop(f"{name}_plaintext")
     certificate, key, authority = files = [options.pop(f"{name}_{part}") for part in _FILES]
     if address is None:

@@ -59,7 +59,7 @@ class NodeOptions:
     supervised: bool = False
 
     def members(self) -> tuple[NodeId, dict[NodeId, Address] | Discovery]:
-        """The ID of this node, and how it finds the others. Raises UsageError."""
+        """Return the ID of this node, and how it finds the others. Raises UsageError for invalid options."""
         if self.discover is None:
             return listed(self.node_id, self.nodes, self.expect, self.advertise)
         return discovered(

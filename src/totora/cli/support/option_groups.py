@@ -47,7 +47,7 @@ NODE_OPTION_GROUPS: Final = {
 class GroupedCommand(click.Command):
     """A command whose help lists its options in the groups of `NODE_OPTION_GROUPS`.
 
-    Options without a group come last. That should be only --help.
+    Options without a group, such as --help, come last.
     """
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:

@@ -1,4 +1,4 @@
-"""Types of options, options that several commands have, and error messages about them. Opens no file and no connection."""
+"""Types of options, options that several commands have, and error messages about them."""
 
 from __future__ import annotations
 
@@ -126,7 +126,7 @@ def timeout_option(default_s: float, meaning: str) -> Callable[[F], F]:
 
 
 def parse_address(text: str) -> Address:
-    """Parse `host:port`. An IPv6 host is in brackets. Raises BadParameter."""
+    """Parse `host:port`. An IPv6 host is in brackets. Raises BadParameter for invalid text."""
     try:
         return parse_host_port(text)
     except ConfigurationError as error:
@@ -134,7 +134,7 @@ def parse_address(text: str) -> Address:
 
 
 def parse_nodes(text: str) -> dict[NodeId, Address]:
-    """Parse `id=host:port,...`. Raises BadParameter."""
+    """Parse `id=host:port,...`. Raises BadParameter for invalid text."""
     try:
         return checked_nodes(text)
     except ConfigurationError as error:
@@ -158,7 +158,7 @@ DISCOVERY_PORT: Final = 7000
 
 
 def parse_names(text: str) -> list[Address]:
-    """Parse `name[:port],...`. IPv6 addresses are in brackets. Raises BadParameter."""
+    """Parse `name[:port],...`. IPv6 addresses are in brackets. Raises BadParameter for invalid text."""
     names = []
     for name in list_items(text) or [text]:
         has_port = ":" in name.rpartition("]")[2]
@@ -214,7 +214,10 @@ class Security(msgspec.Struct, frozen=True):
     checks_hosts: bool = False
 
     def contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext] | None:
-        """Return the TLS contexts for servers and for clients. Raises OSError, ConfigurationError."""
+        """Return the TLS contexts for servers and for clients, or None without certificates.
+
+        Raises OSError or ConfigurationError if a file is unreadable or invalid.
+        """
         if self.files is None:
             return None
         for file in self.files:

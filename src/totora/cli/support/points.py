@@ -41,7 +41,7 @@ backup_option: Final = click.option(
 
 
 def point_option(*names: str, meaning: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """An option that takes an index or a time."""
+    """Return an option that takes an index or a time."""
     forms = "An index, or a time such as 2027-01-31T14:05Z, which is local without an offset."
     return click.option(*names, metavar="N|TIME", callback=_parse, help=f"{meaning} {forms}")
 

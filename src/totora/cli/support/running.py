@@ -120,7 +120,9 @@ def run(
 
 
 def new_client(options: ClusterOptions, **contents: Any) -> Client[Any]:
-    """Create a client of the cluster, without starting it. Raises OSError, ConfigurationError.
+    """Create a client of the cluster, without starting it.
+
+    Raises OSError or ConfigurationError if the options or their TLS files are unusable.
 
     contents: `entry_type`, `machine` or `objects`. A client without them does not read or write entries.
     """
@@ -170,9 +172,9 @@ def is_of_another_type(error: BaseException | None) -> bool:
 
 
 async def why_failed(options: ClusterOptions, error: RaftError, *, of_objects: bool = False) -> str:
-    """Why a request failed, in one sentence. If it was not answered, the nodes are asked for the reason.
+    """Explain why a request failed, in one sentence. If it was not answered, the nodes are asked for the reason.
 
-    of_objects: the request was for the objects of `totora serve`, not for a log of text.
+    of_objects: the request was for replicated objects or a state machine, not for a log of text.
     """
     if is_of_another_type(error):
         if of_objects:

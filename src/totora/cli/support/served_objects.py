@@ -10,6 +10,6 @@ from ...version_numbers import library_version
 
 
 def served_objects(store: Handle | None = None) -> list[Handle]:
-    """The objects of `totora serve`, with this store for etcd's API."""
+    """Return the objects of `totora serve`, with this store for etcd's API."""
     # Members with an earlier release do not know the store. Its requests fail until all members are upgraded.
     return [Batteries(), Since(library_version(Rule.ETCD_STORE), Etcd() if store is None else store)]

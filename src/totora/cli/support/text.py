@@ -16,13 +16,13 @@ from ...schema.json_scalars import dump
 NEW_NUMBERS: Final = (
     "its log positions, revisions, fencing tokens and job ids are higher than those of the old cluster"
 )
-"""Printed by `restore` and `recover` about the new cluster."""
+"""The note that `totora restore` and `totora recover` print about the new cluster."""
 
 ADD_OTHERS: Final = (
     "start the others with --join and empty directories, and add them "
     "(for totora etcd: etcdctl member add, then start each with --initial-cluster-state existing)"
 )
-"""Printed by `restore` and `recover` as the last step."""
+"""The advice on adding the other members, which `totora restore` and `totora recover` print at the end."""
 
 _TURNS: Final = (0x061C, 0x200E, 0x200F, *range(0x202A, 0x202F), *range(0x2066, 0x206A))
 """Characters that change the direction of text, so that it could be displayed in another order."""

@@ -35,7 +35,8 @@ objects_option = click.option(
 def import_named(name: str) -> Any:
     """Import the value that MODULE:NAME names, also from the current directory.
 
-    If it is a function or a class, call it and return the result. Raises UsageError, Failed.
+    If it is a function or a class, call it and return the result. Raises UsageError for a malformed name, and Failed if
+    the import or the call fails.
     """
     module_name, _, attribute = name.partition(":")
     if not module_name or not attribute:
@@ -60,7 +61,7 @@ def import_named(name: str) -> Any:
 
 
 def import_service(name: str) -> Service:
-    """Import a `Service`. Raises UsageError, Failed."""
+    """Import a `Service`. Raises the errors of `import_named`, and Failed if the name refers to something else."""
     found = import_named(name)
     if not isinstance(found, Service):
         raise Failed(f"{name} is not a Service: {_advice(name.partition(':')[0])}")
@@ -88,7 +89,7 @@ def _warn_of_djangos_time_zone() -> None:
 
 
 def import_objects(name: str) -> list[Any]:
-    """Import a `Service`, a list of objects or a single one. Raises UsageError, Failed."""
+    """Import a `Service`, a list of objects or a single one. Raises the errors of `import_named` and `objects_in`."""
     return objects_in(import_named(name))
 
 
@@ -112,7 +113,7 @@ def objects_in(found: Any, what: str = "this command") -> list[Any]:
 
 
 def _local_module(text: str) -> str | None:
-    """The module below the current directory that this file name or dotted name means."""
+    """Return the module below the current directory that this file name or dotted name means."""
     module = text.removeprefix("./").removesuffix(".py").replace("/", ".").removeprefix(".")
     parts = module.split(".")
     return module if all(parts) and os.path.isfile(os.path.join(*parts) + ".py") else None

@@ -54,7 +54,7 @@ class Schedule:
         self._steps = 0
 
     def due(self, now_s: float, revision: int) -> int:
-        """The first revision to keep, given the current one, or 0 if no compaction is due."""
+        """Return the first revision to keep, given the current one, or 0 if no compaction is due."""
         self._samples.append((now_s, revision))
         self._steps += 1
         first = 0

@@ -239,7 +239,7 @@ def _withdrawal(name: bytes, own: kv.KeyValue) -> kv.TxnRequest:
 
 
 def _candidates(name: bytes) -> tuple[bytes, bytes]:
-    """The range of the keys of all candidates. Raises EtcdError."""
+    """Return the range of the keys of all candidates. Raises EtcdError if the name is too long."""
     if len(name) > NAME_BYTES_MAX:
         raise EtcdError(
             Code.INVALID_ARGUMENT, f"the name of a lock or an election has at most {NAME_BYTES_MAX:,} bytes"

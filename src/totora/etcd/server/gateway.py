@@ -70,7 +70,7 @@ def not_found(exchange: Exchange) -> None:
 
 
 def _collect(exchange: Exchange, done: Callable[[bytes], None]) -> None:
-    """Call `done` with the whole body."""
+    """Call `done` with the whole body of the request, or refuse the request if it is too large."""
     parts: list[bytes] = []
     size_bytes = 0
 

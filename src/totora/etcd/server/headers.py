@@ -15,7 +15,7 @@ REFRESH_NS: Final = 100_000_000
 
 
 def cluster_number(status: NodeStatus) -> int:
-    """The ID of the cluster as a positive number of 64 bits, or 0 if it is not known yet."""
+    """Return the ID of the cluster as a positive number of 64 bits, or 0 if it is not known yet."""
     return int(status.cluster_id[:16], 16) if status.cluster_id else 0
 
 
@@ -30,7 +30,7 @@ class Headers:
         self._until_ns = 0
 
     def field(self, revision: int) -> bytes:
-        """The first field of a response: its header."""
+        """Encode the header with this revision as the first protobuf field of a response."""
         number = varint(revision)
         if len(number) != self._revision_bytes or self._clock.now_ns() >= self._until_ns:
             self._prepare(len(number))

@@ -135,7 +135,7 @@ async def serve(
 
 
 def _admits_clients_as_nodes(node: Node[Any, Any, Any, Any], tls: ssl.SSLContext | None) -> bool:
-    """Whether the node's own port accepts every certificate that this context accepts."""
+    """Return whether the node's own port accepts every certificate that this context accepts."""
     if tls is None or node.tls is None or host_check_of(node.tls[0]) is not None:
         return False
     return share_authority(tls, node.tls[0])
@@ -154,7 +154,7 @@ def _checked_url(url: str) -> str:
 
 
 def _host_of(node: Node[Any, Any, Any, Any]) -> str:
-    """The host at which the other members reach this one."""
+    """Return the host at which the other members reach this one."""
     id = node.status().id
     return next((each.host for each in node.membership().members if each.id == id), node.address[0])
 

@@ -36,7 +36,7 @@ PEER_URLS_MAX: Final = 64
 """The maximum number of peer URLs of one member."""
 
 _SHOULD_VOTE: Final = "voter"
-"""The name in the record of an added member until it votes.
+"""The marker, in the `name` field of a stored record, for a learner that was added as a voter and awaits promotion.
 
 The record is `Store.members[-id]`, and also reserves the ID. It is written before the member is added, and at first
 only applies to a member with the address in it. Earlier releases keep and ignore such records, so members can be
@@ -144,7 +144,10 @@ class Members:
         return await self._node.members.list()
 
     def _free_addresses(self, urls: list[str], known: Membership, id: NodeId) -> list[Address]:
-        """The addresses in the URLs. Raises EtcdError if one is invalid, or belongs to another member than `id`."""
+        """Return the addresses in the URLs.
+
+        Raises EtcdError if one is invalid, or belongs to another member than `id`.
+        """
         if not 0 < len(urls) <= PEER_URLS_MAX:
             raise _urls_invalid()
         addresses = [_address_in(url, self._node.is_encrypted) for url in urls]
@@ -169,7 +172,7 @@ class Members:
     # -- learners that should vote
 
     def _awaits_vote(self, member: MemberStatus) -> bool:
-        """Whether a member was added as a voter and still waits for its promotion.
+        """Return whether a member was added as a voter and still waits for its promotion.
 
         A demotion may follow the promotion before the record in the store is cleared. Then the member stays a learner.
         """
@@ -243,7 +246,7 @@ async def _changed(change: Awaitable[Membership]) -> Membership:
 
 
 def _address_in(url: str, is_encrypted: bool) -> Address:
-    """The host and port in a peer URL. Raises EtcdError if it is invalid."""
+    """Return the host and port in a peer URL. Raises EtcdError if it is invalid."""
     try:
         parts = urlsplit(url.strip())
         host, port = parts.hostname, parts.port

@@ -9,13 +9,13 @@ from ...http.exchange import Request
 
 
 def requires_leader(origin: Request) -> bool:
-    """Whether the client prefers an error to a member without a leader."""
+    """Return whether the client prefers an error to a member without a leader."""
     value = origin.headers.get("hasleader") or origin.headers.get("grpc-metadata-hasleader")
     return value is not None and value.partition(",")[0] == "true"
 
 
 def token_of(origin: Request) -> str:
-    """The token of a call, or empty if there is none."""
+    """Return the token of a call, or empty if there is none."""
     headers = origin.headers
     for name in ("token", "grpc-metadata-token", "authorization", "grpc-metadata-authorization"):
         if name in headers and (value := headers[name].partition(",")[0]):

@@ -285,7 +285,7 @@ BY_NAME: Final = {method.name: method for method in METHODS if method.right is n
 def right_of_alarm(request: bytes) -> Right:
     """Return the right that an Alarm request needs: every user may list alarms, but only root may change them.
 
-    No other method's right depends on its request. Raises InvalidMessage.
+    No other method's right depends on its request. Raises InvalidMessage if the request cannot be decoded.
     """
     is_listing = decode(cluster.AlarmRequest, request).action == cluster.AlarmAction.GET
     return Right.USER if is_listing else BY_NAME["Alarm"].right

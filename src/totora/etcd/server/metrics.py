@@ -35,7 +35,7 @@ _BY_PEER: Final = {
 def member_metrics(
     node: Node[Any, Any, Any, Any], store: Store, watches: Watches, quota_bytes: int, of_node: list[Metric]
 ) -> Iterator[Metric]:
-    """Yield the current metrics of this member under etcd's names. Raises NodeStopped.
+    """Yield the current metrics of this member under etcd's names. Raises NodeStopped if the node is not running.
 
     of_node: the node's metrics under totora's names.
     """
@@ -98,7 +98,9 @@ def _store(store: Store, watches: Watches, quota_bytes: int) -> Iterator[Metric]
 
 
 def process_metrics() -> Iterator[Metric]:
-    """Processor time, and on Linux also memory, file descriptors and the time of the start."""
+    """Yield the metrics of this process: processor time, and on Linux also memory, file descriptors and the time of the
+    start.
+    """
     yield counter("process_cpu_seconds", "Processor time of the process.", time.process_time())
     if sys.platform != "linux":
         return

@@ -16,7 +16,8 @@ from ..store import Store
 FIRST_KEY: Final = 1 << 62
 """The offset of the keys under which `Store.members` keeps peer addresses: a member's are at `FIRST_KEY + id`.
 
-Earlier releases would take such a key for an ID.
+They are written only from the feature level `Rule.ETCD_PEER_URLS` on, because earlier releases would take such a key
+for an ID.
 """
 
 
@@ -46,7 +47,7 @@ class PeerUrls:
         return [f"{scheme}://{address}" for address in self.addresses(member)]
 
     async def save(self, id: NodeId, addresses: Iterable[Address]) -> None:
-        """Store the peer addresses of a member, unless some member runs an earlier release. Raises RaftError."""
+        """Store the peer addresses of a member, if the feature level allows it. Raises RaftError if the write fails."""
         if self._node.rules >= Rule.ETCD_PEER_URLS and id < FIRST_KEY:
             await self._store.announce(FIRST_KEY + id, "", sorted(set(map(format_address, addresses))))
 

@@ -23,7 +23,7 @@ QUOTA_AGE_NS: Final = 10_000_000_000
 
 
 class PythonCalls:
-    """The requests of a store through one node or client, which is `caller`."""
+    """Sends requests to a store through one node or client, which is `caller`."""
 
     def __init__(self, store: Store, user: str) -> None:
         self.caller: Final = store.caller
@@ -33,7 +33,10 @@ class PythonCalls:
         self._read_again_ns = 0
 
     async def call(self, method: str, request: bytes, options: Options) -> Answer:
-        """Call a method of the store. Raises EtcdError, RaftError."""
+        """Call a method of the store, and return its answer, which may be a refusal.
+
+        Raises EtcdError or RaftError if the request cannot be sent or gets no answer.
+        """
         if method in QUERIES:
             return await self._sender.query(method, request, self._user, **options)
         if len(request) > REQUEST_BYTES_MAX:

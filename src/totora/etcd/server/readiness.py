@@ -42,7 +42,10 @@ Go's client continues a watch at another member after any text except `_NO_LEADE
 
 
 def leader_of(status: NodeStatus) -> NodeId | None:
-    """The leader, unless its connection is lost. A learner starts no election, so it never forgets its leader."""
+    """Return the leader, unless its connection is lost.
+
+    A learner starts no election, so it never forgets its leader.
+    """
     is_lost = any(peer.id == status.leader and not peer.linked for peer in status.peers)
     return None if is_lost else status.leader
 
@@ -50,8 +53,8 @@ def leader_of(status: NodeStatus) -> NodeId | None:
 class Readiness:
     """Tracks whether this member may answer from its own state, and ends its streams if it cannot keep up.
 
-    A member serves from the time it has caught up once until it is removed, quarantined or stopped. Before, its store
-    may be empty, and then seems to need no login. Afterwards, it would never learn of revoked rights.
+    A member serves from the time it has caught up once until it is removed, quarantined or stopped. Before that period,
+    its store may be empty, and then seems to need no login. After it, the member would never learn of revoked rights.
     """
 
     def __init__(self, node: Node[Any, Any, Any, Any], store: Store) -> None:

@@ -33,7 +33,7 @@ def is_for_lack_of_room(error: EtcdError) -> bool:
 
 
 def refusal_of(error: BaseException | Answer) -> EtcdError:
-    """The error that a client of etcd's API gets.
+    """Translate an exception, or a refusal of the store, into the error that a client of etcd's API gets.
 
     Clients try again after UNAVAILABLE. After 'request timed out' they do not repeat a write, because it may take
     effect.

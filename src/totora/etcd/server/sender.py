@@ -178,7 +178,7 @@ class Sender:
 
 
 class Pending:
-    """A request until its answer. It is sent by `await`, or by `start`, which is faster.
+    """A request to the store that has no answer yet. It is sent by `await`, or by `start`, which is faster.
 
     Once it is sent, its memory stays reserved even if the caller has gone.
     """

@@ -42,7 +42,7 @@ def load(
     verify: bool = True,
     report: Callable[[str, float], None] = lambda step, done: None,
 ) -> bytes:
-    """Fill a store that no node uses. Returns the digest of the file.
+    """Load a snapshot of etcd into a store that no node uses. Returns the digest of the file.
 
     The indexes of the store are not built, because it is usually only saved. To use it, call `prepare`.
 
@@ -50,7 +50,7 @@ def load(
     verify: the file must end with its digest.
     report: gets the current step, and the fraction of it that is done.
 
-    Raises StorageError for damage, and ConfigurationError.
+    Raises StorageError for damage, and ConfigurationError for an unsupported format, revision or name.
     """
     try:
         database = Database(file)
@@ -98,7 +98,7 @@ def _revision(data: bytes, item: Item) -> int:
 
 
 def _changes(database: Database, report: Callable[[], None]) -> Iterator[KeyValue]:
-    """All changes in order. A deletion has the version 0."""
+    """Yield all changes of keys in the snapshot, in order. A deletion has the version 0."""
     for count, item in enumerate(database.items(records.KEYS, is_required=True)):
         if not count % _REPORT_CHANGES:
             report()

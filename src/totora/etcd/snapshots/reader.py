@@ -1,4 +1,4 @@
-"""Reads the buckets of a snapshot of etcd. Each byte is read at most once for them, whatever the file contains."""
+"""Reads the buckets of a snapshot of etcd. No page is visited twice, so a damaged file cannot cause an endless loop."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class _Meta(NamedTuple):
 
 
 class Database:
-    """An open snapshot. All methods raise Damage and OSError.
+    """An open snapshot of etcd. Its methods raise Damage for invalid content, and OSError if reading fails.
 
     size_bytes: the size of all pages.
     read_bytes: the size of those that were read.
@@ -106,7 +106,7 @@ class Database:
         return digest.digest()
 
     def items(self, bucket: bytes, *, is_required: bool = False) -> Iterator[Item]:
-        """The items of a bucket, in order. A bucket can be read only once."""
+        """Yield the items of a bucket, in order. A bucket can be read only once."""
         if self._buckets is None:
             self._buckets = {each.key: each for each in _ascending(self._tree(self._root)) if each.is_bucket}
         found = self._buckets.get(bucket)
@@ -153,7 +153,7 @@ class Database:
 
 
 def _positions(page: bytes, kind: int, offset: int) -> range:
-    """The positions of the items in a page of this kind."""
+    """Return the positions of the items in a page of this kind."""
     if len(page) >= PAGE.size:
         _, found, count, _ = PAGE.unpack_from(page)
         end = PAGE.size + count * ITEM_BYTES

@@ -31,14 +31,17 @@ Action: TypeAlias = RangeRequest | PutRequest | DeleteRangeRequest
 
 EXAMINED_MAX: Final = 2_000_000
 PASSES_MAX: Final = 4
-"""How many times a transaction may examine all keys, beyond `EXAMINED_MAX` keys. 4 KiB of values count as a key."""
+"""A transaction may examine at most `EXAMINED_MAX` keys plus this many times the number of keys in the store.
+
+Each 4 KiB of values counts as one more key.
+"""
 
 NUMBERS_BYTES: Final = 56
 """The maximum size of an encoded key-value pair, not counting the bytes of its key and its value."""
 
 
 def stored_bytes(history: History, put: PutRequest) -> int:
-    """The size of the key and the value that a put stores."""
+    """Return the size of the key and the value that a put stores."""
     former = history.live.get(put.key.decode("latin-1")) if put.ignore_value else None
     return len(put.key) + len(put.value) if former is None else len(former.data)
 
@@ -115,7 +118,7 @@ def _candidate_sizes(history: History, request: RangeRequest, changes: _Changes)
 
 
 def examines_too_much(history: History, request: TxnRequest, *, is_command: bool) -> Steps[bool]:
-    """Whether the conditions and ranges in all branches would keep a node busy for too long."""
+    """Return whether the conditions and ranges in all branches would keep a node busy for too long."""
     scans = list(_scans(request, is_command))
     if not scans or not are_in_force():
         return False

@@ -36,7 +36,7 @@ class Feed(Component):
         return self._history.size_bytes
 
     def events(self, after: int, limit: int = 0) -> Sequence[Change]:
-        """The changes after a revision, in order. Raises EtcdError if `after` + 1 is less than `compacted`.
+        """Return the changes after a revision, in order. Raises EtcdError if `after` + 1 is less than `compacted`.
 
         limit: stop after the revision that reaches this number of changes, or 0 for no limit.
         """
@@ -45,7 +45,9 @@ class Feed(Component):
         return self._history.between(after, self.revision, limit)
 
     def checksums(self, revision: int) -> Iterator[int]:
-        """The checksum of all keys at a revision, after each step of its computation. The last value is the result.
+        """Yield the checksum of all keys at a revision, after each step of its computation.
+
+        The last value is the result.
 
         Raises EtcdError if the revision is not in the history, or is compacted meanwhile.
         """
@@ -57,7 +59,7 @@ class Feed(Component):
             yield checksum
 
     def event(self, change: Change, *, prev_kv: bool = False) -> bytes:
-        """The encoded `Event` of a change.
+        """Return the encoded `Event` of a change.
 
         prev_kv: include the version before, unless that revision is compacted.
         """

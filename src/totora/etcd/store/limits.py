@@ -80,7 +80,7 @@ class Limits(Component):
         return request
 
     def fits(self, size_bytes: int) -> bool:
-        """Whether a store of this size is within the quota."""
+        """Return whether a store of this size is within the quota."""
         return size_bytes <= self._quota_bytes
 
     def check_space(self, used_bytes: int, added_bytes: int) -> None:

@@ -11,7 +11,9 @@ END: Final = "\u0100"
 
 
 def bounds(key: bytes, range_end: bytes) -> tuple[str, str]:
-    """The begin and the end of a range in a request: a single key, all keys from one on, or all keys between two."""
+    """Return the begin and the end of a range in a request: a single key, all keys from one on, or all keys between
+    two.
+    """
     begin = key.decode("latin-1")
     if not range_end:
         return begin, begin + "\0"
@@ -19,7 +21,7 @@ def bounds(key: bytes, range_end: bytes) -> tuple[str, str]:
 
 
 def prefix_of(begin: str, end: str) -> str | None:
-    """The prefix that exactly the keys of a range have, or None if there is none."""
+    """Return the prefix that exactly the keys of a range have, or None if there is none."""
     if (begin, end) == ("\0", END):
         return ""
     head = begin.rstrip("\xff")
@@ -46,10 +48,10 @@ class Ranges:
         return zip(self._begins, self._ends, strict=True)
 
     def overlaps(self, begin: str, end: str) -> bool:
-        """Whether the set contains a key of a range."""
+        """Return whether the set contains a key of a range."""
         return bisect_right(self._ends, begin) < bisect_left(self._begins, end)
 
     def covers(self, begin: str, end: str) -> bool:
-        """Whether the set contains each key of a range."""
+        """Return whether the set contains each key of a range."""
         index = bisect_right(self._begins, begin)
         return index > 0 and begin < self._ends[index - 1] and end <= self._ends[index - 1]

@@ -89,22 +89,22 @@ class Access:
         return bool(login) and (found is None or login < found.since)
 
     def may(self, user: str, request: Message) -> bool:
-        """Whether a user may read and change the keys of a request. Every user may, unless requests need a user.
+        """Return whether a user may read and change the keys of a request. Every user may, unless requests need a user.
 
         request: a range, a put, a deletion, a transaction or a watch.
         """
         return not self.rights.is_enabled or self.is_root(user) or all(self.checks(user, request))
 
     def reads(self, user: str, key: bytes, range_end: bytes = b"") -> bool:
-        """Whether the roles of a user permit reading a range."""
+        """Return whether the roles of a user permit reading a range."""
         return self._covers(user, PermissionType.READ, key, range_end)
 
     def writes(self, user: str, key: bytes, range_end: bytes = b"") -> bool:
-        """Whether the roles of a user permit changing a range."""
+        """Return whether the roles of a user permit changing a range."""
         return self._covers(user, PermissionType.WRITE, key, range_end)
 
     def checks(self, user: str, request: Message) -> Iterator[bool]:
-        """For each range of a request, whether the roles of a user permit what the request does with it."""
+        """Yield, for each range of a request, whether the roles of a user permit what the request does with it."""
         match request:
             case RangeRequest() | Compare():
                 yield self.reads(user, request.key, request.range_end)
@@ -134,7 +134,7 @@ class Access:
         return ranges[kind].covers(*bounds(key, range_end))
 
     def _joined(self, user: str) -> dict[PermissionType, Ranges]:
-        """The ranges that all roles of a user permit together."""
+        """Return the ranges that all roles of a user permit together."""
         ranges = {PermissionType.READ: Ranges(), PermissionType.WRITE: Ranges()}
         found = self.rights.users.get(user)
         for role in () if found is None else found.roles:

@@ -151,7 +151,7 @@ def revoke_role(rights: Rights, request: UserRevokeRoleRequest) -> Rights:
 
 
 def _hashed(request: UserAddRequest | UserChangePasswordRequest) -> str:
-    """The password as the server has encoded it. The log must never contain the password itself."""
+    """Return the password as the server has encoded it. The log must never contain the password itself."""
     if request.password:
         raise EtcdError(Code.INTERNAL, "the server must replace the password by its hash")
     return request.hashed_password

@@ -55,7 +55,7 @@ def version_of(
 
 
 def deletions(names: Iterable[str], changed: int, number: int) -> list[Version]:
-    """The versions of keys that do not exist any more, which a change has deleted.
+    """Create the versions that record the deletion of these keys at revision `changed`.
 
     names: the keys as text in the encoding Latin-1.
     number: the number of the first deletion among all changes of the store.

@@ -38,7 +38,7 @@ def to_json(message: Message) -> bytes:
 
 
 def plain(message: Message) -> dict[str, Any]:
-    """The message as a dictionary of values that JSON supports."""
+    """Return the message as a dictionary of values that JSON supports."""
     found: dict[str, Any] = {}
     for field, value in zip(fields_of(type(message)), astuple(message), strict=True):
         if value or (value is not None and field.is_optional):
@@ -65,7 +65,7 @@ def _plain(kind: Kind, value: Any) -> Any:
 def from_json(kind: type[M], data: bytes) -> M:
     """Decode a message.
 
-    Unknown fields are ignored, and empty data is a message without fields. Raises InvalidMessage.
+    Unknown fields are ignored, and empty data is a message without fields. Raises InvalidMessage for invalid data.
     """
     try:
         value = msgspec.json.decode(data or b"{}")
@@ -77,9 +77,9 @@ def from_json(kind: type[M], data: bytes) -> M:
 
 
 def requests_from_json(kind: type[M], body: bytes, *, is_stream: bool) -> list[M]:
-    """Decode the body of a call.
+    """Decode the requests in the body of a call. Raises InvalidMessage if one is invalid.
 
-    is_stream: it may contain several requests. Raises InvalidMessage.
+    is_stream: the body may contain several requests.
     """
     parts = list(_split(body)) if is_stream else []
     requests = [from_json(kind, part) for part in parts or [body]]
@@ -89,7 +89,7 @@ def requests_from_json(kind: type[M], body: bytes, *, is_stream: bool) -> list[M
 
 
 def _split(body: bytes) -> Iterator[bytes]:
-    """The JSON values that follow each other in a body. Raises InvalidMessage."""
+    """Yield the JSON values that follow each other in a body. Raises InvalidMessage if they are invalid or too many."""
     # Latin-1 has one character for each byte, so offsets in the text equal those in the body.
     text, end = body.decode("latin-1"), 0
     for _ in range(STREAM_REQUESTS_MAX + 1):
@@ -104,7 +104,10 @@ def _split(body: bytes) -> Iterator[bytes]:
 
 
 def _check_one_of(message: Message) -> None:
-    """Check that at most one field of each `oneof` is set, because another would be ignored. Raises InvalidMessage."""
+    """Check that at most one field of each `oneof` is set, because another would be ignored.
+
+    Raises InvalidMessage if several are.
+    """
     given = [
         pair for pair in zip(fields_of(type(message)), astuple(message), strict=True) if pair[1] is not None
     ]
@@ -139,7 +142,7 @@ def _message(kind: type[M], value: Any, label: str, depth: int) -> M:
 
 @cache
 def _by_label(kind: type[Message]) -> dict[str, Field]:
-    """The fields by the names that JSON may contain."""
+    """Return the fields by the names that JSON may contain."""
     labels: dict[str, Field] = {}
     for field in fields_of(kind):
         labels[field.label] = field

@@ -77,7 +77,7 @@ _KINDS: Final = {int: Kind.INT, bool: Kind.BOOL, bytes: Kind.BYTES, str: Kind.TE
 
 @cache
 def fields_of(kind: type[Message]) -> tuple[Field, ...]:
-    """The fields of a message type, in the order of its attributes."""
+    """Return the fields of a message type, in the order of its attributes."""
     hints = get_type_hints(kind, include_extras=True)
     return tuple(_field(name, hints[name]) for name in kind.__struct_fields__)
 

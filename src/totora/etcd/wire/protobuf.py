@@ -26,7 +26,7 @@ _CONTINUED: Final = tuple(bytes((number | 128,)) for number in range(128))
 
 
 def varint(number: int) -> bytes:
-    """The encoding of a number with variable length. Negative numbers take ten bytes."""
+    """Encode a number as a protobuf varint. Negative numbers take ten bytes."""
     if 0 <= number < 128:
         return _SHORT[number]
     number &= _MASK
@@ -111,7 +111,7 @@ _WITH_LENGTH: Final = frozenset(_TAILS)
 
 
 def decode(kind: type[M], data: bytes, depth: int = DEPTH_MAX) -> M:
-    """Decode a message. Unknown fields are ignored. Raises InvalidMessage.
+    """Decode a message. Unknown fields are ignored. Raises InvalidMessage for malformed data.
 
     depth: the number of messages that may be within each other.
     """
@@ -165,7 +165,7 @@ def decode(kind: type[M], data: bytes, depth: int = DEPTH_MAX) -> M:
 
 
 def field_spans(data: memoryview) -> Iterator[tuple[int, slice, slice]]:
-    """For each field of a message that this module has encoded: its number, its position, and that of its content."""
+    """Yield the number, the span and the content's span of each field in a message that this module has encoded."""
     at = 0
     while at < len(data):
         first = at
@@ -176,7 +176,7 @@ def field_spans(data: memoryview) -> Iterator[tuple[int, slice, slice]]:
 
 
 def _after_unknown(wire_type: int, at: int, end: int) -> int:
-    """The position after a field with a fixed size. No message of etcd has one."""
+    """Return the position after a field with a fixed size. No message of etcd has one."""
     size = {1: 8, 5: 4}.get(wire_type)
     if size is None:
         raise InvalidMessage(f"wire type {wire_type} is unknown")
@@ -188,13 +188,12 @@ def _after_unknown(wire_type: int, at: int, end: int) -> int:
 _SHIFTS: Final = tuple(
     (shift, sum(128 << other for other in range(0, shift, 7))) for shift in range(7, 70, 7)
 )
-"""For each byte of a number after the first: its position, and the sum of the bits that mark the bytes before it as
-continued.
+"""For each byte of a varint after the first: its bit shift, and the sum of the continuation bits before it.
 """
 
 
 def _long_varint(data: bytes | memoryview, at: int) -> tuple[int, int]:
-    """A number with variable length and more than one byte, and the position after it."""
+    """Decode a varint of more than one byte, and return it with the position after it."""
     number = data[at]
     for shift, marks in _SHIFTS:
         at += 1
@@ -222,7 +221,7 @@ def _readers_of(kind: type[Message]) -> dict[int, _Read]:
 
 
 def _unpacking(convert: _Convert | None) -> _Convert:
-    """A function that converts repeated numbers that were sent as one field."""
+    """Return a function that converts repeated numbers that were sent as one field."""
 
     def unpack(value: bytes, depth: int) -> list[Any]:
         numbers: list[Any] = []
@@ -239,7 +238,7 @@ def _unpacking(convert: _Convert | None) -> _Convert:
 
 
 def _conversion(field: Field) -> _Convert | None:
-    """A function that converts the data of a field: a number, or the bytes of a field with a length."""
+    """Return a function that converts the data of a field: a number, or the bytes of a field with a length."""
     content = field.content
     match field.kind:
         case Kind.BYTES | Kind.UINT:

@@ -1,4 +1,4 @@
-"""Decodes requests. The server reads some of them before the store executes them, and they are decoded only once."""
+"""Decodes requests. The server reads some of them before the store executes them, so small ones are cached."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ _READ_TWICE: Final = frozenset((RangeRequest, TxnRequest))
 
 
 def decode_request(kind: type[M], data: bytes) -> M:
-    """Decode a request. The result may be cached, so callers must not change it. Raises InvalidMessage."""
+    """Decode a request, or raise InvalidMessage if it is malformed.
+
+    The result may be cached, so callers must not change it.
+    """
     if kind in _READ_TWICE and len(data) <= KEPT_BYTES_MAX:
         return cast(M, _kept(kind, data))
     return decode(kind, data)

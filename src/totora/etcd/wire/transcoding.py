@@ -15,7 +15,7 @@ WHOLE_BYTES_MAX: Final = 256 << 10
 
 
 def json_parts(kind: type[Message], data: bytes | memoryview, start: bytes = b"") -> Iterator[bytes]:
-    """The JSON of a valid message.
+    """Yield the JSON of a valid message.
 
     start: small fields of the message that precede `data`.
     """

@@ -46,9 +46,9 @@ class Authorizer:
         return self.check(right, origin)
 
     async def prepare_stream(self, right: Right, origin: Request) -> None:
-        """Catch up for a stream that `try_now` has not accepted.
+        """Catch up with the cluster for a stream that `try_now` has not accepted.
 
-        Raises RaftError or EtcdError if it needs another member.
+        Raises RaftError or EtcdError if the client should try another member.
 
         Clients give up a watch whose token is refused, so only a member with the current state may refuse one.
         """
@@ -58,7 +58,10 @@ class Authorizer:
             await self._refresh(right)
 
     async def _refresh(self, right: Right) -> None:
-        """Catch up, because the token or the role may be new. Raises RaftError if that fails and the right needs it."""
+        """Catch up with the cluster, because the caller's token or role may be new.
+
+        A failure raises RaftError only if the call cannot be decided without the current state.
+        """
         if self._needs_current_state(right):
             await self._readiness.catch_up()
         elif self._readiness.has_leader:

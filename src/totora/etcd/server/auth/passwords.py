@@ -52,7 +52,7 @@ class Passwords:
 
     bcrypt_cost: new passwords are hashed with bcrypt at this cost; None: with scrypt. Both kinds are checked.
 
-    Raises ConfigurationError.
+    Raises ConfigurationError if that cost is invalid, or if it is given and bcrypt is not installed.
     """
 
     def __init__(self, bcrypt_cost: int | None = None) -> None:

@@ -61,7 +61,9 @@ class Tokens:
         """
 
     async def issue(self, user: User, stored: str, key: bytes) -> str:
-        """A token for a user whose password was checked. Raises EtcdError if it has changed since, and RaftError.
+        """Issue a token for a user whose password was checked.
+
+        Raises EtcdError if the password has changed since, and RaftError if the token cannot be stored.
 
         stored, key: the argument and the result of `Passwords.check`.
         """
@@ -76,7 +78,7 @@ class Tokens:
         return token
 
     def _expiry_ms(self) -> int:
-        """The Unix time at which a new token expires, or 0 if it never does."""
+        """Return the Unix time at which a new token expires, or 0 if it never does."""
         if self._ttl_s is None:
             return 0
         step_ms = max(1, int(self._ttl_s * 1_000 / STEPS))
@@ -86,7 +88,7 @@ class Tokens:
         return self._clock.wall_ns() // 1_000_000
 
     def user_of(self, token: str) -> User:
-        """The user of a token. Raises EtcdError if it is invalid in the last applied state."""
+        """Return the user of a token. Raises EtcdError if it is invalid in the last applied state."""
         try:
             name, login, *expiry, _ = token.split(".", 3)
             user = User(urlsafe_b64decode(name).decode(), int(login))

@@ -110,7 +110,7 @@ class GuardedWatches:
         self._stream.close()
 
     def _refusal(self, request: WatchCreateRequest) -> str:
-        """The reason why a watch is not created, or empty if there is none."""
+        """Return the reason why a watch is not created, or empty if there is none."""
         try:
             user = self._authorizer.check(_RIGHT, self._origin)
         except EtcdError as error:
@@ -154,5 +154,5 @@ class GuardedWatches:
 
 
 def _reason(error: EtcdError) -> str:
-    """An error as Go's gRPC formats it. Clients compare this text."""
+    """Format an error as Go's gRPC does. Clients compare this text."""
     return f"rpc error: code = {Code(error.code).name.title().replace('_', '')} desc = {error.text}"

@@ -71,7 +71,7 @@ class RangeIndex(Generic[T]):
                 self._merge_sections(edge)
 
     def at(self, key: bytes) -> Iterator[T]:
-        """The items whose ranges contain a key."""
+        """Yield the items whose ranges contain a key."""
         yield from self._sections[bisect_right(self._begins, key) - 1]
         for item, (begin, end) in self._others.items():
             if key >= begin and (end == NO_END or key < end):
