@@ -218,7 +218,8 @@ class LogApi(Lifecycle, Generic[T]):
         read: `Stale(max_age_s)`: the result may be this old. `Leased()`: a leader with a lease answers without a round
             trip.
         Raises OutOfRange or Compacted if the committed log lacks the range, RangeTooLarge if it exceeds 8 MiB,
-        DecodeFailed for an entry of another type, Unavailable at the timeout, and NodeStopped after a stop.
+        DecodeFailed for an entry of another type, Overloaded if too many reads are pending, Unavailable at the timeout,
+        and NodeStopped after a stop.
         """
         return asked(lambda respond: self._read(IndexRange(start_index, end_index), read, timeout_s, respond))
 

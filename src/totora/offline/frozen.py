@@ -100,7 +100,7 @@ class Frozen:
         return states | {each.last_included_index: partial(read, each) for each, _ in usable}
 
     def states(self) -> dict[LogIndex, Callable[[], Iterator[bytes]]]:
-        """Return a function that reads each saved state, by the last index in that state.
+        """Map the last index in each saved state to a function that reads that state.
 
         The saved states are the checkpoints, and the snapshot that the log continues.
         """

@@ -244,7 +244,7 @@ class Schema(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
 
     @property
     def members(self) -> tuple[Schema, ...]:
-        """The members of a union, each as a schema. For any other type, only the type itself."""
+        """The members of a union, each as a schema. Any other type is its only member."""
         numbers = range(len(self.records))
         return tuple(_reachable(kind, self.records, numbers) for kind in members_of(self.kind))
 
@@ -264,7 +264,7 @@ _ENCODE: Final = msgspec.json.Encoder().encode
 
 
 def members_of(kind: Kind) -> tuple[Kind, ...]:
-    """Return the members of a union. For any other type, only the type itself."""
+    """Return the members of a union. Any other type is its only member."""
     return kind.of if isinstance(kind, Compound) and kind.kind == "union" else (kind,)
 
 

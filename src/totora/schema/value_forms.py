@@ -86,7 +86,7 @@ _FORMS: Final = {
 def form_of(value_type: Any) -> Form:
     """Return the forms that values of this type can have.
 
-    For a type without a schema, all forms except TEXT and BYTES.
+    A type without a schema can have all forms except TEXT and BYTES.
     """
     if value_type is str:
         return Form.TEXT

@@ -84,7 +84,7 @@ class _OrderedRows(Rows):
 
 
 class _OrderedDraft(Draft):
-    """One transaction's view of a table that still acts as a dictionary, while its plain class is being converted.
+    """A transaction's view of a table that still acts as a dictionary, while its plain class is being converted.
 
     Loops run over a real dictionary of the keys, so that they have its order and its errors. Copying that dictionary
     for each command would cost too much. So the draft changes it at once, and `drop` undoes the changes.

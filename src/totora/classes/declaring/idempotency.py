@@ -242,7 +242,7 @@ _DECODE_ONCE: Final = msgspec.msgpack.Decoder(_Once).decode
 
 
 def inner_call(entry: bytes) -> bytes:
-    """Return the call inside an entry with an idempotency key. For any other entry, the entry itself."""
+    """Return the call inside an entry with an idempotency key. Any other entry is returned as it is."""
     try:
         return _DECODE_ONCE(entry).call
     except (ValueError, RecursionError):

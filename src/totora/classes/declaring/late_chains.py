@@ -11,7 +11,7 @@ CHAINS_MAX: Final = 1_024
 """The maximum number of chains of late timers that are tracked at once."""
 
 LINKS: Final = 64
-"""After each run of this many timers that set their successor in the past, `LateChains` checks if they catch up."""
+"""Each time that a chain of late timers has grown by this many, `LateChains` checks whether it is catching up."""
 
 CATCH_UP_NS: Final = 10_000_000_000
 """The time that a chain of late timers gets to catch up with the clock, as after an outage, before it is reported."""

@@ -59,7 +59,7 @@ class Pending(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class PendingPage(msgspec.Struct, frozen=True, array_like=True):
-    """One page of the list of pending timers.
+    """A page of the list of pending timers.
 
     last: the time and the ID after which the next page begins, or None if this is the last page.
     """

@@ -225,7 +225,7 @@ def _is_in_force(since: int, version: int, rules: int) -> bool:
 
 
 def name_of_command(command: Any) -> str:
-    """Return the name of a command for messages. For a timer or an idempotency key, that of the call inside."""
+    """Return the name of a command for messages. For a timer or an idempotency key, name the call inside."""
     name = type(command).__name__
     if name == f"{TIMERS}.fire":
         return f"{command.name} by a timer"

@@ -32,7 +32,7 @@ class PlainValues:
         self._scan.reached(buckets, attribute.label, path)
 
     def tree(self, attribute: Attribute, path: Path, value: Any) -> Generator[None, None, Any]:
-        """Return a copy of the value without its cycles. It must be scanned next."""
+        """Copy the value without its cycles, in steps, and return the copy. It must be scanned next."""
         self._tree = tree = SpanningTree(attribute)
         copy = yield from tree.build(value, path)
         self._found.trees[path] = tree_suffix(attribute)

@@ -234,6 +234,6 @@ class Queue(LeaseHolder):
 
     @query
     def count(self) -> Jobs:
-        """Return the number of jobs that wait, that workers have, and that are delayed."""
+        """Return the numbers of jobs that wait, that workers have, and that are delayed."""
         waiting = len(self.ready) + len(self.returned)
         return Jobs(waiting, len(self.taken), len(self.jobs) - waiting - len(self.taken))

@@ -69,7 +69,8 @@ def listed_addresses(flags: Flags) -> list[list[Address]]:
 def find_members(flags: Flags, tls: ssl.SSLContext | None) -> InitialMembers:
     """Find the ID of this node and the addresses of members, from its data directory, its flags or the cluster.
 
-    Raises Unusable or ConfigurationError for invalid flags or data, Failed if it cannot join, and OSError.
+    Raises Unusable or ConfigurationError for invalid flags or data, Failed if it cannot join, and OSError if the data
+    directory cannot be read.
 
     tls: the context for connections to other members.
     """

@@ -63,7 +63,8 @@ def run_campaign(
 ) -> None:
     """Simulate each plan with each seed in worker processes, and print the results.
 
-    Raises Failed if a run violated a property or could not be played, Interrupted after a signal, and OSError.
+    Raises Failed if a run violated a property or could not be played, Interrupted after a signal, and OSError if a file
+    cannot be read or written.
 
     folder: where the files of shrunk runs are written.
     """

@@ -33,7 +33,8 @@ _BEGINNING_BYTES: Final = 64 << 10
 def text_of(argument: str | None) -> str:
     """Return the script of `totora sql`, from its argument, or from the standard input if that is None.
 
-    Raises UsageError if that input is a terminal, Unusable if the text is invalid or too large, and OSError.
+    Raises UsageError if that input is a terminal, Unusable if the text is invalid or too large, and OSError if it
+    cannot be read.
     """
     # Python turns invalid bytes of a command line into surrogates. They are kept, so that `decode` reports them below.
     data = _standard_input() if argument is None else argument.encode(errors="surrogatepass")

@@ -11,7 +11,7 @@ END: Final = "\u0100"
 
 
 def bounds(key: bytes, range_end: bytes) -> tuple[str, str]:
-    """Return the begin and the end of a range in a request: a single key, all keys from one on, or all keys between
+    """Return the start and the end of a range in a request: a single key, all keys from one on, or all keys between
     two.
     """
     begin = key.decode("latin-1")

@@ -57,7 +57,7 @@ class _Refused(NamedTuple):
 
 
 _Fixed: TypeAlias = IndexRange | EncodedAppend[T] | _Refused
-"""A request of the channel whose entries are already encoded, so that its sender can no longer change it."""
+"""A request that its sender can no longer change: a read, or an append that is already encoded or refused."""
 
 
 class _Pair(Generic[T]):
@@ -349,8 +349,8 @@ class Requests(Generic[T]):
     def _fixed(self, request: ClientRequest[T] | _Fixed[T]) -> _Fixed[T]:
         """Encode a request's entries now, because the caller may change them before the node reads them.
 
-        Raises InvalidRequest if the request is malformed. An entry that cannot be encoded gets an error response
-        instead.
+        Raises TypeError if this is not a request, and InvalidRequest if its entries are empty or not iterable. An entry
+        that cannot be encoded gets an error response instead.
         """
         if isinstance(request, AppendRequest):
             entries = entries_in(request)

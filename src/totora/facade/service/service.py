@@ -331,7 +331,7 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
     def _portal(self) -> Portal:
         """Return the `Portal` that passes calls to the event loop of this process's client.
 
-        Start the client if necessary.
+        This starts the client if necessary.
         """
         client = self._client
         if client is None or client.portal.is_forked:

@@ -24,8 +24,8 @@ With overlapping calls, handing the socket over would only cost time.
 """
 
 UNUSED_LOANS_MAX: Final = 3
-"""How often in a row the client may offer its socket to callers (a `Loan`) without any using it, before it stops
-offering.
+"""How often in a row the client may offer its socket to callers (a `Loan`) without any of them using it, before it
+stops offering.
 
 Two unused offers are usual between two `with` blocks of a lock.
 """

@@ -148,8 +148,7 @@ class Audit(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     snapshot_engine: str = ""
 
     def cause_of(self, mismatch: str) -> MismatchCause:
-        """Return whether a replay or a restore has made the state of a starting node differ from the checksums in its
-        log.
+        """Return why a starting node's state differs from the checksums in its log: "replay" or "restore".
 
         If the mismatch comes from a checkpoint's label or an earlier release, only its sentence shows the cause.
         """

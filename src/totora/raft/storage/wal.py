@@ -54,7 +54,7 @@ _INDEX_BYTES: Final = 2 * FOOTER_PAIR_BYTES
 """The most bytes that a batch can add to its segment's footer: one item for its term, and one for its offset."""
 
 SMALL_BYTES: Final = 32 << 10
-"""The largest write of the log that takes longer to sync than to write.
+"""The largest write of the log that is assumed to take longer to sync than to write.
 
 Only such writes gain from a file that is filled with zeros in advance, so only they count for `reserve_due`.
 """

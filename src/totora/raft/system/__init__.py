@@ -15,7 +15,7 @@
 - `forking`: keeps locks, ports, connections and signal handlers out of forked children.
 - `host_certificates`: accepts nodes whose certificates name hosts instead of node IDs, as those of etcd's members do.
 - `intermediates`: decides which intermediate CAs in a CA file are trusted without their root.
-- `interpreter`: tunes and inspects the interpreter while code of the user runs beside its event loop.
+- `interpreter`: tunes and inspects the interpreter while code of the user runs beside a node's event loop.
 - `local_failures`: errors of a state machine that are caused by its host.
 - `log_messages`: the log messages of a node: a sentence for each event.
 - `loops`: the event loop for nodes and commands: uvloop if it is installed.

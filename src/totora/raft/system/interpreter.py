@@ -1,4 +1,4 @@
-"""Tunes and inspects the interpreter while code of the user runs beside its event loop
+"""Tunes and inspects the interpreter while code of the user runs beside a node's event loop
 (docs/design/execution.md#slow-calls).
 """
 

@@ -8,7 +8,7 @@ _forks = 0
 
 
 def this_process() -> int:
-    """Return a number that tells this process from all that it was forked from."""
+    """Return a number that distinguishes this process from all the processes that it was forked from."""
     return _forks << 32 | os.getpid()
 
 

@@ -124,7 +124,7 @@ class Comparison(NamedTuple):
 
 
 class Digests:
-    """The one-byte digests of this node's results that were not compared yet, from `first_index` on."""
+    """The single-byte digests of this node's results that were not compared yet, from `first_index` on."""
 
     def __init__(self) -> None:
         self._full_count = KEPT_MAX

@@ -54,7 +54,7 @@ An abandoned query that does not end counts only for its method.
 """
 
 KEPT_SHARE: Final = 4
-"""One in this many query threads is reserved for SQL statements that resemble none of the running slow ones."""
+"""A node reserves one in this many query threads for SQL statements that resemble none of the running slow ones."""
 
 GROUP_MAX: Final = 256
 """The most queries that the event loop hands to a thread at once.

@@ -254,7 +254,7 @@ class CallOrder:
         return None
 
     def put_back(self, works: Sequence[Work]) -> None:
-        """Return proposals that were chosen for execution to the queue, before the later ones of their clients."""
+        """Put proposals that were chosen for execution back into the queue, before the later ones of their clients."""
         for work in reversed(works):
             work.end_turn()
             self._clients[work.client].works.appendleft(work)

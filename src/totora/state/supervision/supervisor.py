@@ -240,7 +240,7 @@ class SupervisedCall:
     def abandon(self) -> None:
         """Give the call up, because its outcome is not needed.
 
-        Its thread is not killed. If totora guards the state, its next access to that raises CallInterrupted.
+        Its thread is not killed. If totora guards the state, the call's next access to it raises CallInterrupted.
         """
         if not self.is_abandoned:
             self._look()

@@ -24,7 +24,7 @@ from ..names import object_here
 from .outside import Attached, OutsideDraft
 
 LARGE_ATTRIBUTE_BYTES: Final = 64 << 10
-"""The size above which an attribute that is not a table gets a warning, because each use encodes all of it."""
+"""The size above which an attribute that is not a table gets a warning, because each write encodes all of it."""
 
 STORES: Final = "__totora_stores__"
 """The attribute in which a transactional object keeps its stores."""

@@ -72,7 +72,7 @@ class _Check:
             self.verdicts[timer] = problem
 
     def stuck_at(self, duration_ns: int) -> _Timer | None:
-        """Return the timer that is being checked, if its check alone has taken `duration_ns`. Otherwise None."""
+        """Return the timer that is being checked, if its check alone has taken `duration_ns`, or else None."""
         timer, began_ns = self._current
         is_stuck = timer not in self.verdicts and self._clock.awake_ns() - began_ns >= duration_ns
         return timer if is_stuck else None
