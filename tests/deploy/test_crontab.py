@@ -1,6 +1,7 @@
 """A line for which cron would ignore the whole file stops a deploy, and never reaches a host."""
 
 import os
+import re
 import subprocess
 
 import pytest
@@ -15,7 +16,13 @@ def jobs(times):
     return [f"{each} root true" for each in times.split("|")]
 
 
+IN_THE_MANUAL = [
+    line
+    for page in sorted(DEPLOY.parent.glob("docs/*/*.md"))
+    for line in re.findall(r"^(?:[\d*/]+ ){5}.+", page.read_text(), re.MULTILINE)
+]
 ACCEPTED = [
+    *IN_THE_MANUAL,
     *jobs("0 0 1 1 0|59 23 31 12 7|*/90 1-5/2,08 * Jan-MAR mon,fri|0 22-2 * * sat-sun|0 0 * * 5#2|@reboot"),
     *("", " \t", "  # 100%", 'MAILTO=""', "A = b c", "'a b'='c' ", "A=50%", "A=" + "x" * 1_000),
     "\t0\t3  * * *\ttotora\tA=1 date +\\%F",
@@ -40,6 +47,7 @@ WATCH = 'tar() { echo "$*" >>sent; command tar "$@"; }; export -f tar; '
 
 
 def test_check_refuses_warns_or_is_silent():
+    assert IN_THE_MANUAL
     for line in LINES:
         done = subprocess.run(
             ["awk", "-f", DEPLOY / "crontab.awk"],

@@ -280,9 +280,10 @@ def test_documented_restore_and_recovery(hosts: dict[int, Host]) -> None:
 
     hosts[2].run(READY)
     hosts[1].lose_disk()
-    hosts[3].lose_disk()
+    hosts[3].run("systemctl stop web")
     assert "its log ends at" in hosts[2].run(block(BACKUP, "sh", "stop web\ntotora recover"))
     assert "all checksums match" in hosts[2].run(block(guide("operations"), "sh", "totora verify"))
     hosts[2].run(block(BACKUP, "sh", "before-recovery"))
+    hosts[3].run(block(BACKUP, "sh", "old-cluster"))
     add_others(2)
     assert hosts[1].visit() == 3

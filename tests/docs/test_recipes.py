@@ -55,8 +55,8 @@ def test_retry_with_a_key_pays_once(terminal, tmp_path):
 from bank import ledger
 import pay as _
 from retry import pay
-pay("17", "ann", "bob", 5)
-pay("17", "ann", "bob", 5)
+pay(ledger, "17", "ann", "bob", 5)
+pay(ledger, "17", "ann", "bob", 5)
 print(ledger.balance.wait("bob"))
 """)
     assert "105" in terminal.run("totora run bank:service --dev -- python twice.py").splitlines()
