@@ -24,8 +24,8 @@ from ..support.text import count, escape, to_json
 def check_trace(file: str, as_json: bool) -> None:
     """Check the trace in FILE, or on the standard input, against the executable specification of Raft.
 
-    The trace can come from any implementation. The guide describes its format. Fails at the first step that is not allowed, and
-    prints what the node did and what is allowed.
+    The trace can come from any implementation. docs/reference/trace-format.md describes its format. The command
+    fails at the first step that is not allowed, and prints what the node did and what is allowed.
 
     --json: an object with ok, steps, starts, voters, highest_term and committed_index, or error; after a violation also line,
     rule, node, why, allowed, before and record.

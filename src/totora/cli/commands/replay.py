@@ -26,8 +26,8 @@ from ..support.text import count, escape, to_json
 def replay(trace: Path, output: str | None, as_json: bool) -> None:
     """Show the trace in TRACE step by step, in one HTML file that needs no other files.
 
-    The trace can come from any implementation. The guide describes its format. The page marks the first step that Raft's
-    specification does not allow.
+    The trace can come from any implementation. docs/reference/trace-format.md describes its format. The page marks
+    the first step that Raft's specification does not allow.
 
     --json: an object with page, steps and violation (null if everything is allowed).
     """
