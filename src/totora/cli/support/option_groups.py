@@ -39,6 +39,7 @@ NODE_OPTION_GROUPS: Final = {
         "--etcd-advertise",
         "--etcd-name",
         "--etcd-token-ttl",
+        "--etcd-quota-bytes",
     ),
 }
 """The options of the commands that run a node, in the order of the help."""
