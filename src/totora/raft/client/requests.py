@@ -98,9 +98,9 @@ class Requests:
         return is_sent and not (has_others or self.polls.watchers.waiting)
 
     def next_turn(self, now: int) -> Turn:
-        """Return the ID and session position of the next request, for callers that use the socket directly.
+        """Return the ID and session position of the next request, for a thread that borrows the client's socket.
 
-        Call `resume` before any other request.
+        Such a thread advances these numbers itself, so call `resume` before the client sends another request.
         """
         return Turn(self._request_id + 1, self.proposals.position(now), self.commit_index, {})
 

@@ -63,7 +63,7 @@ class Replica(Observer):
 
         They are compared with the checksum entries in the log, and a checkpoint that the start has skipped.
 
-        The node has failed afterwards if this program must not run.
+        If this program must not run on the stored data, this makes the node fail.
         """
         context = self.context
         auditor = self.auditor

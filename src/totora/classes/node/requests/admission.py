@@ -107,7 +107,8 @@ class Admission:
         Returns False if its sender must try again, because another node is about to lead.
         """
         if not (message.caller or self.own.values):
-            return True  # The caller has this release, which has no `Dict`, `Set` or `Queue`.
+            # Nothing needs a check: the caller runs the same program, and that declares no `Dict`, `Set` or `Queue`.
+            return True
         self.puts.begin_proposal()
         if not (message.caller or self.puts.must_check(message.body)):
             return True

@@ -482,7 +482,8 @@ class Auditor:
             self.contradicted(verdict.index, difference, is_fatal=False)
         elif verdict.kind == "outvoted" and not (replay.has_mismatch and self._is_mismatch_expected):
             if replay.is_unchecked:
-                # Stop holding calls back for the check of the replay, because an outvoted node refuses them anyway.
+                # Calls wait until the replayed commands are checked.
+                # End that wait: a majority has another state, so this node will refuse the calls anyway.
                 replay.trust()
             majority.outvoted(verdict.index, difference)
 

@@ -35,7 +35,7 @@ _DENIED: Final[dict[str, tuple[Right, ...]]] = {
     "unchecked results": ("log",),
     # After a return to an earlier program, the state is not compared yet with the checkpoint of the later one.
     "gone back": ("answer", "save"),
-    # The data on disk has not been compared yet, or calls wait for a member's original data.
+    # The data on disk has not been compared yet, or calls wait for a member that has the data as it was acknowledged.
     "held data": ("answer", "vouch", "supply"),
     # A replay had another outcome, and calls wait for the state of a member.
     "contradicted": ("answer", "lead", "count", "log", "vouch", "send", "supply", "save", "migrate"),
