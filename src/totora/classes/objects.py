@@ -220,7 +220,10 @@ class Objects:
         self.group.depend_on(rules)
 
     def fit(self, encoded: list[tuple[Draft, Encoded]], changes: list[Change]) -> None:
-        """Refuse rows and changes that use an addition whose version is not in force (`Group.restrict`)."""
+        """Refuse rows and changes that use something which a program version adds, until that version is in force.
+
+        `Group.restrict` does the check.
+        """
         if self.group.restrict is not None:
             self.group.restrict(encoded, changes)
 

@@ -352,9 +352,10 @@ class EntryTypes:
         return bool(self.objects) and _joined(digests) == client.first
 
     def lacks_object_of(self, client: CommandDigests) -> bool:
-        """Whether the objects that a client shares with this program are complete, and it has further commands.
+        """Whether a client seems to have an object that this program lacks, for example under a misspelt name.
 
-        The handshake has no names, so that is what a misspelt name of an object looks like.
+        The handshake has digests instead of names. So this tests that the client has all commands of the shared
+        objects, and further ones too.
         """
         known = client.short_digests()
         shared = {each.schema.digest[:SHORT_BYTES] for each in self._of_objects_in(client).values()}
@@ -372,7 +373,10 @@ class EntryTypes:
 
     @cached_property
     def _first_of_objects(self) -> dict[str, Command]:
-        """The commands that each object had when it was added. For a client without `Since`, they are of version 1."""
+        """The commands that each object had in the program version that added it.
+
+        A client that lists the object without `Since` announces them as commands of version 1.
+        """
         commands = {name: each for name, each in self.first_forms.items() if not library_of(each.since)}
         added: dict[str, int] = {}
         for name, command in commands.items():

@@ -210,9 +210,9 @@ class Replicated:
         return None
 
     def __totora_test_copy__(self) -> Self:
-        """Return the object that a unit test uses in place of this one (`names`).
+        """Return the object that a unit test uses in place of this one, when the tested object refers to it.
 
-        A transaction only reads a plain object, so that needs no copy.
+        A transactional object returns a copy. Any other returns itself, because a transaction only reads it.
         """
         return self
 

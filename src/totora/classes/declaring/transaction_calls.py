@@ -80,7 +80,10 @@ def local_transaction(replica: Replicated, writes: bool) -> Transaction:
 
 
 def atomic_transaction(replica: Replicated) -> Transaction:
-    """Create the transaction for a migration or a hook. It is atomic even while members still have the plain class."""
+    """Create the transaction for a migration or a hook.
+
+    It is atomic even during an upgrade in which some members still have the class in its non-transactional form.
+    """
     new_command = HERE.call.new_command
     if new_command is not None:
         return cast(Transaction, new_command(replica.__totora__))

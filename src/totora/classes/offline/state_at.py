@@ -108,7 +108,8 @@ class _RowsMissing(BaseException):
 def _executes_with(selection: Selection, past: Past, whole: Objects, begin: LogIndex, last: LogIndex) -> bool:
     """Replay the log on the selected parts of a snapshot, and return whether the resulting state is valid.
 
-    Effects in the log need no other rows. The state is useless if code of the user may have needed them.
+    Changes that the leader has logged can be applied without the omitted rows. But the state is invalid if the user's
+    code has run, and may have needed those rows.
     """
     is_missed, end_count = False, whole.database.equal_rows.end_count
 

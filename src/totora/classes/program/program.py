@@ -128,7 +128,10 @@ class Program:
         self.release: Final = Release(self.objects, self.catalog())
         self.kept: Final = KeptQueues(self.release, self.group, self.listed, self.run, self.stored)
         self.too_narrow = frozenset[tuple[str, str]]()
-        """The dictionaries, sets and queues whose type in the log was too narrow for a value of this release."""
+        """The dictionaries, sets and queues whose type the leader should widen in the log.
+
+        Each was given a value that this release's type allows, but the logged type does not.
+        """
         self.usability: Final = Usability(self.release, self.database)
         self.records.lacked = lambda: lacked_data(self.database, self.usability.lacked)
 

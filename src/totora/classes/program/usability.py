@@ -145,10 +145,11 @@ class Usability:
         return conflicts(Catalog(version=version), agreed, self._release)
 
     def index_filler(self, name: Name) -> Callable[[Any, bytes], bytes] | None:
-        """Return a function that adds to a row the indexed fields that only decoding fills, or None if not needed.
+        """Return a function that completes the indexed fields of a stored row, or None if none is needed.
 
-        The leader uses it when it copies all rows into the log, because release 0.5.0 asked for no migration of such
-        rows.
+        The user's code, such as `__post_init__`, may fill in a field during decoding, but indexes are built from the
+        stored bytes. Release 0.5.0 required no migration of such rows, so the leader completes them when it copies all
+        rows into the log.
         """
         place = self._release.places[name]
         agreed = self._database.agreed.get(name)
@@ -176,7 +177,7 @@ class Usability:
             raise lost_in_conversion(f"values ({conflict.text})")
 
     def _holds(self, name: Name, agreed: Agreed) -> bool:
-        """Whether the objects hold all data of a name, apart from what the release removes."""
+        """Whether this release declares all stored data of an attribute, apart from what it explicitly removes."""
         place = self._release.places.get(name)
         if place is not None:
             return not SchemaComparison(agreed.schema, place.attribute.schema, Use.STATE).undeclared_drops
@@ -302,12 +303,15 @@ class Usability:
             finish(self.read_written())
 
     def corrected(self, former: Catalog) -> Catalog:
-        """Return a data directory's schemas without what local programs declared, but the cluster never adopted."""
+        """Return the schemas that a data directory has recorded, corrected by those in the log.
+
+        This leaves out what earlier programs on this node declared, but the cluster never adopted.
+        """
         assert self.catalog is not None, "the log decides"
         return corrected(former, self.catalog)
 
     def conflicts_at_start(self, former: Catalog, own: Catalog, version: int) -> list[Conflict]:
-        """Return the conflicts with the log, and with what only the data directory records.
+        """Return why this release cannot use the data, judged by the schemas in the log and in the data directory.
 
         former, own: the objects, commands and types of the directory and of this program.
         version: the version in force.

@@ -32,9 +32,10 @@ def as_of_query(key: Hashable, current: int) -> int:
 
 
 def use_live_state() -> None:
-    """Note that the current query is about to use an object without rows, which has no earlier versions.
+    """Note that the current query is about to read an object whose state is not stored in tables.
 
-    Raises CallInterrupted if the state may have changed since the query began, so that it must begin again.
+    Only tables can be read as they were when the query began. So this raises CallInterrupted if the state may have
+    changed since then, and the query must begin again.
     """
     if (view := HERE.call.view) is not None:
         view.is_pinned = True

@@ -121,7 +121,8 @@ class Running(Protocol):
     def new_atomic_transaction(self, replica: Any) -> Any:
         """Create the `Transaction` for a migration or a hook that every node executes.
 
-        It is always atomic, because no member runs those as a plain class does.
+        Unlike a command's transaction, this one is atomic even while some members still have the class in its
+        non-transactional form.
         """
         ...
 
@@ -145,7 +146,10 @@ class Running(Protocol):
         ...
 
     def possible_copy(self, command: str, field: str, rows: str) -> None:
-        """Report that this command may have copied a record of these rows without a field that a release lacks."""
+        """Warn that a command may have lost a field, because it seems to have stored a copy in place of a record.
+
+        A copy loses the fields that the leader's or the caller's release does not declare.
+        """
         ...
 
     def allow_page_before(self, owner: str) -> None:

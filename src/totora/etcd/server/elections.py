@@ -218,10 +218,11 @@ class Elections:
 
 
 def _withdrawal(name: bytes, own: kv.KeyValue) -> kv.TxnRequest:
-    """Build the transaction that deletes a call's key, unless another call with the same lease may have won with it.
+    """Build the transaction that deletes the candidate key of a failed or cancelled lock or election call.
 
-    Clients repeat a call at another member. A later call has written the key again. An earlier call can only have won
-    if the key is the first.
+    A client may repeat a call at another member with the same lease, so several calls can share one key. The key must
+    stay if another of them may have won: if a later call has written it again, or if an earlier call wrote it and it is
+    the oldest candidate.
     """
     delete = _delete(own.key)
     if own.version > 1:

@@ -112,7 +112,8 @@ class Responses:
         """
         self._requests.queries.state_reported(state, self._clock.now_ns())
         if state.do_commands_wait and state.request_id in self._requests.queries.running:
-            # The node is not to blame for requests that wait behind this query, and another node would run it again.
+            # Do not count the wait of commands behind this query towards the node's time limit.
+            # The node is healthy, and another node would only run the query again.
             self._connection.progress.excuse(self._clock.now_ns())
         if state.request_id not in self._requests.queries.requests:
             return

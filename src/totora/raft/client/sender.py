@@ -26,10 +26,10 @@ It applies only to nodes of earlier releases, which do not report that a request
 """
 
 HOLD_NS: Final = 500_000_000
-"""How long after sending a command the client holds new ones back, in order to move to the leader once it is answered.
+"""How long a client that wants to switch to the leader delays new commands, counted from its oldest unanswered one.
 
-The hold must end, because an older command may be an open transaction, which gives way only to commands that the leader
-knows.
+The switch needs all sent commands to be answered. The delay is limited, because one of them may be an open SQL
+transaction, which gives up the write lock only for commands that have reached the leader.
 """
 
 
@@ -156,7 +156,7 @@ class Sender:
             self.request_sent(pending, message, now)
 
     def _continue_return(self, stage: Returning) -> None:
-        """Take the next step from the leader back to the client's previous node, if its wait is over.
+        """Continue switching the client from the leader back to its previous node, unless it must still wait.
 
         Nothing is sent meanwhile.
         """

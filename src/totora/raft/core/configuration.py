@@ -197,7 +197,8 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
             if wanted.id in demoted and wanted.host is not None:
                 yield f"node {wanted.id} votes: demote it to make it a learner"
             if demoted and wanted.votes and wanted.id not in self.voters:
-                # While the new voter catches up, no configuration would tell the next leader about the demotion.
+                # The configuration in which a new voter catches up cannot record a pending demotion.
+                # So a leader that is elected meanwhile would not know of it.
                 yield f"a change that demotes a voter cannot add one: give node {wanted.id} its vote first"
             if wanted.host is not None and wanted.port is not None:
                 other = addresses.setdefault((wanted.host, wanted.port), wanted.id)

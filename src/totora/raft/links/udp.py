@@ -225,7 +225,7 @@ class UdpLinks(Links):
         answer = check_hello(hello, local, None)
         member = self._members.get(hello.node_id)
         if member is None and isinstance(answer, Welcome):
-            # The peer was accepted, so it knows a later list of members than this node.
+            # An unknown peer is accepted only if it knows a later list of members than this node.
             member = _Member(hello.node_id, source, self._clock.now_ns(), is_unlisted=True)
             self._members[hello.node_id] = member
         elif member is not None and isinstance(answer, Welcome) and _is_replaying(local, hello):

@@ -90,8 +90,8 @@ class NodeDisk(RealDisk):
 
     def rename(self, old: str, new: str, *, replace: bool = True) -> None:
         if number_of(new) is not None and self._inodes and (missing := self.missing_file()) is not None:
-            # Begin no new segment after the active one was replaced. It would become an older file, and look like a
-            # repaired one.
+            # Begin no new log segment after another program has replaced the active one.
+            # That would hide the replacement, because an operator may replace older segments to repair them.
             raise FileNotFoundError(f"{missing} was deleted or replaced")
         self._forget(old, new)
         super().rename(old, new, replace=replace)

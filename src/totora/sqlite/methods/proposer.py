@@ -167,7 +167,7 @@ class Proposer(Observer):
     def is_busy(self) -> bool:
         """Whether a large transaction is being appended in chunks.
 
-        A long call does not count, because a leadership transfer may be its remedy.
+        A long call does not count as busy, because a leader that is stuck in it must be able to transfer leadership.
         """
         return self.is_appending
 
@@ -280,12 +280,15 @@ class Proposer(Observer):
             self._refuse([proposal], "overloaded")
 
     def _put_back(self, works: deque[Work]) -> None:
-        """End the current group, and return these proposals to the queue, where they wait for another."""
+        """End the current group of calls, and return these proposals to the queue for a later group."""
         self._order.put_back(works)
         self._give_back(self._order.end_group())
 
     def _give_back(self, works: list[Work]) -> None:
-        """Return proposals to clients that may be gone. A live one sends them again soon, with the same numbers."""
+        """Refuse the proposals of clients that may be gone.
+
+        A client that is still alive soon sends them again, with the same session and sequence numbers.
+        """
         if works:
             self._returned = {
                 (each.rest.session, each.rest.sequence): each.proposal.arrived_ns for each in works
@@ -375,7 +378,8 @@ class Proposer(Observer):
                 self._submit(Group(works, self._limit_bytes), origin)
                 return
             if (work := self._order.take_next()) is not None:
-                # This proposal cannot run: it has a gap before it, its session has ended, or its condition has failed.
+                # This proposal cannot run, so it goes to the Raft core unexecuted.
+                # An earlier proposal of its session is missing, its session has ended, or its condition has failed.
                 retries = self._waiting.forget(work.rest)
                 context.engine.append(ProposedTogether([work.rest]))
                 self.add(list(retries))
@@ -456,9 +460,10 @@ class Proposer(Observer):
         self._context.engine.append(EffectsProposed(basis, after, pieces, records))
 
     def _give_up(self) -> None:
-        """Log the failure of a stuck method, or its caller would send it to the next leader.
+        """Append an entry that fails a stuck method's call, when this leader hands over because of that method.
 
-        That waits for the handover, because this node answers no query while it cannot apply the entry.
+        Otherwise the caller would send the call to the next leader. The entry is not appended earlier, because this
+        node cannot apply it while the method is stuck, and would answer no query meanwhile.
         """
         stage = self._stage
         if isinstance(stage, _Executing) and (overdue := self._data.overdue_method(stage.group)):
@@ -546,7 +551,7 @@ class Proposer(Observer):
             not isinstance(self._stage, _Appending)
             and 0 < self._last_piece_index == self._state.log.last_index
         ):
-            # End any version upgrade first. It would refuse the new entry, although the trial run of its migrations
-            # waits for that entry. The upgrade begins again afterwards.
+            # End any version upgrade first, to avoid a deadlock. It begins again afterwards.
+            # An upgrade refuses new entries, but the trial run of its migrations waits for the entry appended below.
             self._context.engine.upgrade(UpgradeEnded())
             self._context.engine.keep_time()

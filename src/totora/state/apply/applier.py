@@ -431,7 +431,8 @@ class Applier:
     def _postpone_due(self, batch: Batch) -> None:
         """Postpone the callbacks that `at` has scheduled for earlier entries until this batch is applied.
 
-        The batch follows chunks of effects, from which it must not be separated.
+        The preceding entries hold chunks of the changes that this batch's calls have made. No callback, such as the
+        start of a snapshot, may run between those chunks and the batch.
         """
         for due in self._due:
             if due.last_index < batch.first_index:

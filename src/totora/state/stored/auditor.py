@@ -44,10 +44,13 @@ A limit is needed, because a leader of release 0.7.0 neither logs them on reques
 NO_VOTE: Final = "this node has no vote in comparisons"
 
 ROUNDS_MAX: Final = 8
-"""Calls wait for this many rounds of attempts to get the state of a member."""
+"""How many rounds of attempts to copy a member's data may fail before calls no longer wait for that copy."""
 
 ABSENT_TIMEOUTS: Final = 2
-"""Calls wait for this many election timeouts for a member that is not connected, and may have the original data."""
+"""How many election timeouts a node waits for a disconnected member before it relies on re-executing old commands.
+
+That member may still have the data as it was acknowledged. Calls wait meanwhile.
+"""
 
 
 class _Open:
@@ -62,7 +65,7 @@ class _Blocked:
 
 
 class _MustReplay:
-    """An empty node must execute the old commands itself, because no member could supply their original effect."""
+    """The stage in which a node without data executes old commands itself, because no member could supply the data."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +83,11 @@ class _Logged:
 
 
 class StoredAuditor(Auditor):
-    """The `Auditor` for data on disk, where the effect of a replay outlasts a restart."""
+    """The `Auditor`, which verifies a node's state, for a state machine that keeps its data on disk.
+
+    If old commands are executed again with another effect, the wrong data survives a restart. So this auditor records
+    on disk which commands are in doubt.
+    """
 
     _remedy = (
         ". Start a member that has the original data. Without one, remove the data of this state machine "
@@ -107,7 +114,7 @@ class StoredAuditor(Auditor):
         self._unconfirmed_warning: str | None = None
         """A warning about commands that were re-executed since the start, and whose effect no member could confirm."""
         self._new_index: LogIndex = NUMBER_MAX
-        """The entries from here on are known to be younger than this start."""
+        """The first entry that is known to have been written after this node started, or NUMBER_MAX if none is."""
         self._admission: _Open | _Blocked | _MustReplay = _Open()
         self._results: _Open | _Requested | _Logged = _Open()
         self._absent_ns = self._evidence_ns = FAR_NS
@@ -136,7 +143,10 @@ class StoredAuditor(Auditor):
 
     @property
     def _is_judged(self) -> bool:
-        """Whether the state is known to differ, so that the checksums say nothing about a replay."""
+        """Whether this node's state is already known to differ from the logged checksums or from other members.
+
+        Checksums then cannot show whether re-executed commands had their acknowledged effect.
+        """
         return self.replay.has_mismatch or self.majority.is_outvoted or self._checkpoints.is_disputed
 
     def _conditions(self) -> dict[str, object]:
@@ -151,7 +161,10 @@ class StoredAuditor(Auditor):
         return isinstance(self._admission, _Blocked)
 
     def _or_blocked(self, index: LogIndex) -> LogIndex:
-        """Return `index`, or if that is 0, the command before which an empty node waits for the members."""
+        """Return `index` unless it is 0, and otherwise the index of the command that is blocked, or 0 if none is.
+
+        A node without data blocks at an old command while it asks the members for their data.
+        """
         return self._admission.index if isinstance(self._admission, _Blocked) and not index else index
 
     @property
@@ -178,8 +191,9 @@ class StoredAuditor(Auditor):
     def prepare_backup(self) -> bool:
         """Return whether a backup may copy the data now, and request a comparison if one is needed first.
 
-        Restoring the backup would turn an unconfirmed replay into the original. So it waits while a connected member
-        has better data. An absent member does not count, or it would prevent all backups.
+        The data may include re-executed commands whose effect is unconfirmed, and a restored cluster would take that
+        effect for the acknowledged one. So the backup waits while a connected member's data is trusted further. An
+        absent member does not count, or it would prevent all backups.
         """
         if self._history.has_vote or self.majority.is_outvoted or self._checkpoints.is_disputed:
             return True
@@ -205,7 +219,7 @@ class StoredAuditor(Auditor):
     # -- the applier
 
     def reached(self, batch: Batch) -> None:
-        """Note where the entries begin that are younger than this start, when the applier has come to this batch."""
+        """Record the first entry that was written after this node started, if it is in the batch to be applied next."""
         if self._has_new_entry or self._context.engine.is_old(batch):
             return
         self._new_index = batch.first_index
@@ -233,7 +247,8 @@ class StoredAuditor(Auditor):
         first_index = max(batch.first_index, self._data.passed_index + 1)
         is_own = history.is_own(first_index)
         must_replay = isinstance(self._admission, _MustReplay)
-        # New code may never end on old commands, or stop the node. So an empty node does not even try them.
+        # A changed program may hang on old commands, or stop the node.
+        # So a node without data asks the members for theirs before it executes any such command.
         if history.is_empty and self._has_members and not (is_own or must_replay):
             self._admission = _Blocked(first_index)
             self._update()
@@ -256,7 +271,7 @@ class StoredAuditor(Auditor):
         self._update()
 
     def lost_data(self) -> None:
-        """Judge old commands as after a start without data, because the node builds its data again."""
+        """Treat the node as if it had started without data, because it rebuilds its data from old commands."""
         self._history.is_empty = True
         self._admission = _Open()
 
@@ -292,7 +307,8 @@ class StoredAuditor(Auditor):
             derived_difference=self._comparer.derived_difference,
             check=self.file_check,
         )
-        # Unconfirmed data shows only in `original_index`, because a comparison must still be able to confirm it.
+        # Doubts about re-executed commands are reported only in `original_index`.
+        # The rest of the report stays as it is, because a comparison must still be able to confirm the data.
         return replace(report, data=data)
 
     @property
@@ -310,15 +326,16 @@ class StoredAuditor(Auditor):
 
     @property
     def _last_foreign_index(self) -> LogIndex:
-        """The last command that may be from before this program. `--accept-replay` must reach it to confirm the data.
+        """The index of the last command that an earlier program may have executed originally.
 
-        A setting that is left from an earlier edit is lower.
+        The operator confirms the re-executed commands by giving `--accept-replay` at least this index. A value that is
+        left over from an earlier change of the program is lower, so it confirms nothing.
         """
         last_index, own_index = self._context.raft.log.summary.last_user_index, self._history.own_index
         return max(self._first_index, last_index if own_index is None else min(own_index, last_index))
 
     def _better_members(self) -> dict[NodeId, StateReport]:
-        """Return the connected members whose data is trusted at the first command for which this node's data is not."""
+        """Return the reports of the connected members whose data is trusted further along the log than this node's."""
         return better_members(self.reports.in_service, self._first_index)
 
     @property
@@ -329,14 +346,17 @@ class StoredAuditor(Auditor):
         return not all(map(is_flagged, self._better_members().values()))
 
     def _is_own_at_member(self, index: LogIndex) -> bool:
-        """Whether a member with original data has executed the commands from this one on with the program of this node."""
+        """Whether a member shows that this node's program gives the commands from `index` on their acknowledged effect.
+
+        That member must have trusted data, and must have executed those commands with the same program.
+        """
         reports = self.reports.in_service.values()
         data = (each.data for each in reports if each.data and each.program == self._context.program)
         return any(each.own_index is not None and each.own_index < index for each in data)
 
     @property
     def _knows_members(self) -> bool:
-        """Whether the log has the present members, and those that are connected have reported."""
+        """Whether this node knows the current members, is one of them, and has a report from each connected one."""
         raft, reports = self._context.raft, self.reports
         is_current = raft.leader_id is not None and raft.log.term_at(raft.commit_index) == raft.current_term
         is_member = any(member.id == raft.id for member in raft.configuration.members)
@@ -360,12 +380,15 @@ class StoredAuditor(Auditor):
 
     @property
     def _may_skip_state(self) -> bool:
-        """Whether `--accept-replay` lets the node serve without the state of a member. Its data stays unconfirmed."""
+        """Whether the operator's `--accept-replay` lets the node serve re-executed data if it cannot copy a member's.
+
+        The data still counts as unconfirmed.
+        """
         return self._first_index <= self._accepted_index
 
     @property
     def _expects_state(self) -> bool:
-        """Whether calls should wait for the state of a member."""
+        """Whether calls should wait, because this node may still copy more trustworthy data from another member."""
         rounds_max = 1 if self._may_skip_state else ROUNDS_MAX
         return self._has_members and bool(self._better_members()) and self.repair.rounds.failed < rounds_max
 
@@ -382,7 +405,8 @@ class StoredAuditor(Auditor):
         if self._is_holding:
             is_needed = self._expects_state and not self._is_held_in_vain
             return need._replace(was_served=False, needs_copy=not self.awaits_members) if is_needed else None
-        # After a restore that has failed, each further one would make calls wait, and fail again.
+        # Do not copy a member's data again if restoring it has failed.
+        # Each further attempt would make calls wait, and fail too.
         may_copy = self._context.clock.now_ns() >= self._evidence_ns and not self.repair.restore_has_failed
         return need if may_copy and not self._can_compare else None
 
@@ -402,7 +426,8 @@ class StoredAuditor(Auditor):
             self._review_held()
         elif history.unconfirmed_index and not self._is_judged:
             self._review_unconfirmed()
-        # A release that is refused before it executes anything must not replace the record of the previous one.
+        # Update the audit file only if this program has reached new or old commands, or the data is in doubt.
+        # A program that is refused before it executes anything must not overwrite what the previous one has recorded.
         if self._has_new_entry or self._progress.replayed_index or self._gate.is_held or was_flagged:
             self._update()
 
@@ -412,7 +437,8 @@ class StoredAuditor(Auditor):
         if progress.applied_index < progress.replayed_index or not is_caught_up or self._awaits_results():
             return
         history.hold_unchecked(progress.replayed_index)
-        # As a leader, this node must not log the results of its replay as the acknowledged ones.
+        # Forget the result digests of the re-executed commands, which nothing has verified.
+        # As a leader, this node would otherwise log them as the acknowledged results.
         if history.held_index:
             progress.digests.forget(progress.replayed_index + 1)
 
@@ -441,14 +467,18 @@ class StoredAuditor(Auditor):
 
     @property
     def _is_held_in_vain(self) -> bool:
-        """Whether calls wait needlessly, because a member with original data ran these commands with this program."""
+        """Whether calls need not wait for a copy of a member's data, because re-executing the old commands is safe.
+
+        That is so if a member with trusted data has executed the same commands with the same program.
+        """
         history = self._history
         return not history.is_inherited and self._is_own_at_member(self._or_blocked(history.held_index))
 
     def _review_held(self) -> None:
-        """Decide how a wait for the original data ends: the node serves, goes on waiting, or stops.
+        """Decide whether a node that waits for a copy of a member's data now serves, goes on waiting, or stops.
 
-        The wait concerns replayed commands for which calls are held, or old commands that an empty node has not begun.
+        A node waits if it could not verify the old commands that it has re-executed, or if it has no data and has not
+        begun to execute them.
         """
         history = self._history
         index = self._or_blocked(history.held_index)
@@ -495,12 +525,16 @@ class StoredAuditor(Auditor):
             self.audit.remember(Found(self._unconfirmed_warning))
 
     def _review_unconfirmed(self) -> None:
-        """Look for evidence that confirms the data, while the node serves without a vote in comparisons."""
+        """Look for evidence that re-executed commands had their acknowledged effect.
+
+        Until there is some, the node serves calls, but does not count when replicas are compared.
+        """
         history = self._history
         if not self._knows_members:
             return
         better = self._better_members()
-        # Without snapshots, data can be neither compared nor copied, so only the operator can give evidence.
+        # Without snapshots, data can be neither compared nor copied.
+        # Only the operator can then confirm re-executed commands, with `--accept-replay`.
         is_accepted = not self._local.takes_snapshots and self._last_foreign_index <= self._accepted_index
         if self._has_best_data or is_accepted:
             if not history.is_inherited:
@@ -577,9 +611,13 @@ class StoredAuditor(Auditor):
     def contradicted(
         self, index: LogIndex, difference: str, *, is_fatal: bool, cause: MismatchCause = "replay"
     ) -> None:
-        """Handle a replay that differs. That is fatal only for a changed program that has not served this data yet."""
+        """Handle the finding that re-executed commands had another outcome than the acknowledged one.
+
+        That is fatal only for a changed program that has not served this data yet.
+        """
         history = self._history
-        # The results of accepted commands may have been logged after the refusal that named the index.
+        # Compare `--accept-replay` with the last re-executed command, and not only with the checksum entry at `index`.
+        # That entry may have been logged after the error that told the operator which index to accept.
         is_accepted = 0 < self._progress.replayed_index <= self._accepted_index
         is_fatal = history.held_index > 0 and self._comparer.is_changed and not is_accepted
         if is_fatal and index > self._accepted_index and not self._is_judged:

@@ -33,7 +33,7 @@ from .sqlite_hooks import NO_HOOKS, hooks_of
 __totora_calls_user__ = True
 
 RUN_NS: Final = 50_000_000
-"""A transaction ends with the batch that reaches this time, because callers and queries wait for it."""
+"""The time after which no further batch joins a transaction of the machine, because callers and queries wait for it."""
 
 STORED_BYTES_MAX: Final = 4 * KEPT_BYTES_MAX
 """The most bytes that are passed to `keep_results`, because a database limits its values. Only very many small results
@@ -232,8 +232,8 @@ class StoredData:
         is_complete = False
         until_ns = run.now_ns() + RUN_NS
         self.current_index = run.batches[0].first_index
-        # The migration scripts that have run are recorded here and not in `open`, because a start with a wrong release
-        # may still be refused for its snapshot.
+        # Record which migration scripts have run.
+        # `open` would be too early, because a start with a wrong release may still be refused for its snapshot.
         if self.scripts_file is not None:
             self.scripts_file.record(self.applied_version())
         large_bytes = 0
@@ -358,7 +358,10 @@ class StoredData:
     # -- the whole data
 
     def reads_lazily(self, method: str) -> bool:
-        """Whether `snapshot` or `content` runs no code when it is called, and so cannot keep the data of that moment."""
+        """Whether the machine's method `snapshot` or `content` may be a generator function.
+
+        A generator runs no code until it is iterated, so it cannot capture the data at the time of the call.
+        """
         return may_be_generator(getattr(self._machine, method, None))
 
     def snapshot(self) -> Iterator[bytes]:

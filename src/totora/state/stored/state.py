@@ -101,8 +101,9 @@ class StoredState(MachineState):
         if time is None:  # The snapshot belongs to a log without a state machine, which the restore reports.
             return True
         saved_time, saved_index = split_time(time)
-        # The data is older if it lacks a migration of the snapshot. A class with methods runs a migration only at the
-        # entry of its version, which the node would not apply again.
+        # The data counts as older than the snapshot if it lacks one of the snapshot's migrations.
+        # A class with `@command` methods migrates only at the entry that raises the version, and the node would not
+        # apply that entry again.
         if self._has_methods and self.thread.call(self._data.applied_version) < _version_in(saved_time):
             return True
         # Data with the index 0 always counts as older. A snapshot of a state that was kept in memory has that index
@@ -127,7 +128,8 @@ class StoredState(MachineState):
         # The machine gets only entries that are on this disk, so no crash can leave it ahead of the log.
         if index > recovered.last_index:
             raise _foreign(f"{has_index}, and the log ends at {recovered.last_index:,}")
-        # After `totora restore`, the indexes of later commands of the former cluster are skipped.
+        # The data's index must be that of a command in this log.
+        # This detects data from after a restored backup, because `totora restore` skips the indexes of those commands.
         if index <= saved_index or _batch_at(store, index).kind != Kind.ENTRIES:
             raise _foreign(f"{has_index}, and that entry is no command")
         # The data's index does not prove that an entry is committed, because the data may belong to another log in
@@ -140,8 +142,8 @@ class StoredState(MachineState):
     # -- failed commands
 
     def pass_over(self, failed: FailedCommands) -> None:
-        # The record of failed commands applies only at its own index. With another index, the data is newer or has lost
-        # commands.
+        # Failed commands do not advance the data's index, so a separate record tells a restart to skip them.
+        # That record is valid only if the index is unchanged. Otherwise the data is newer, or has lost commands.
         if failed.stored_index == self._data.opened_index:
             self._data.passed_index = failed.last_index
 
@@ -233,9 +235,10 @@ class StoredState(MachineState):
         return StateParts((), PlainCapture(parts(), checksums), self._program)
 
     def _prepare(self, index: LogIndex, version: int) -> LogIndex:
-        """Prepare the machine for a reading of all its data at the entry `index`, and return its stored index.
+        """Prepare the machine for a read of all its data as of the entry `index`, and return its stored index.
 
-        Raises SnapshotFailed if the data is newer, as it is while the node passes entries that the data includes.
+        Raises SnapshotFailed if the data already includes later entries. That happens while a restarted node skips over
+        entries that it has applied before.
         """
         if self.restore_failure is not None:
             raise SnapshotFailed(self.restore_failure)

@@ -59,10 +59,10 @@ class RecordedBatches:
         return effects is not None
 
     def _with_moments(self, batches: Sequence[Batch], effects: Iterator[Any]) -> Iterator[Effects]:
-        """Yield the effects of a group of batches, and set the `Moment` of each batch before its effects.
+        """Yield the effects of batches that are applied together, and set each batch's `Moment` before its effects.
 
-        Nodes form different groups. So a timer of totora's own objects, which each node executes, must see its own
-        batch.
+        Every node executes the timers of totora's own objects itself, and nodes group the batches differently. So such
+        a timer must see its own batch, and not the group, to have the same effect everywhere.
         """
         age_ns = self._time.age_ns
         for batch in batches:

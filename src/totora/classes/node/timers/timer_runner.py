@@ -42,7 +42,7 @@ LOADED_ENTRIES_MAX: Final = 16_384
 """The size to which a round of timers may grow while they must keep up with other entries."""
 
 ENTRIES_MIN: Final = 16
-"""The size to which a round may shrink while timers are too slow to run within their time slice."""
+"""The size to which a batch of due timers may shrink while they are too slow to run within their time slice."""
 
 WAIT_MIN_NS: Final = 1_000_000
 WAIT_MAX_NS: Final = 1_000_000_000
@@ -51,7 +51,10 @@ WAIT_MAX_NS: Final = 1_000_000_000
 RETRY_NS: Final = 100_000_000
 
 REFUSED_PAUSE_NS: Final = 60_000_000_000
-"""Repeating timers that could lose a field that this release lacks are tried again after this time."""
+"""How often the leader retries repeating timers that it has refused to run.
+
+It refuses a timer that could lose a stored field which only another release of the program declares.
+"""
 
 PAUSES_SHOWN_MAX: Final = 20
 
@@ -89,9 +92,9 @@ class TimerRunner(Observer):
         """The repeating timers that were set aside because they could lose a field that this release lacks."""
         self._pause_ends_ns = 0
         self._rejected: Final[set[int]] = set()
-        """The timers whose arguments a validator has rejected.
+        """The IDs of the timers whose arguments a validator has rejected.
 
-        Interfaces do not show if another release accepts them.
+        Members exchange only their types, so this node cannot tell whether another release would accept them.
         """
         self._arguments: Final = TimerArguments(context, program, pauses, self.check)
         self.held: Final = HeldTimers(program.timers, pauses)
@@ -231,7 +234,8 @@ class TimerRunner(Observer):
     def _count_max(self) -> int:
         """Return the maximum number of timers that the next proposal may fire.
 
-        Rounds wait behind all other commands, so they must grow with the number of those.
+        Each such proposal waits behind all other commands. So the limit grows with the number of those, or the timers
+        would fall behind.
         """
         count, last = self.context.settings.threshold(ENTRIES_MAX), self._full_round
         if last is None:
@@ -243,9 +247,9 @@ class TimerRunner(Observer):
         return max(count, min(others + max(0, added), LOADED_ENTRIES_MAX))
 
     def _review_last_round(self) -> None:
-        """Adapt the size of a round to the number of timers that the last one has fired.
+        """Adapt the size of the next batch of due timers to how many of the last batch have really run.
 
-        Entries after the end of the timers' time slice do nothing but fill the log.
+        A batch gets a limited time slice. Its remaining entries then fire no timer, and only fill the log.
         """
         sent = self._last_round
         self._last_round = {}
@@ -283,7 +287,9 @@ class TimerRunner(Observer):
             self._sent(error)
 
     def _sets_aside(self, due: list[tuple[int, str]]) -> bool:
-        """Set aside the timers that this release does not understand, or would not keep.
+        """Set aside the due timers that this release of the program cannot run.
+
+        Their arguments do not fit its types or validators, or they could lose a stored field that it does not declare.
 
         Returns whether there are any.
         """
@@ -312,9 +318,10 @@ class TimerRunner(Observer):
         return bool(found)
 
     def retry_repeating(self) -> None:
-        """Try the refused repeating timers again, every `REFUSED_PAUSE_NS`.
+        """Retry the repeating timers that were refused because they could lose a field unknown to this release.
 
-        A command may have deleted the row for which one was refused, and the release with its field may never return.
+        This happens every `REFUSED_PAUSE_NS`. A command may have deleted the row with that field meanwhile, and the
+        release that declares the field may never return.
         """
         now = self.context.clock.now_ns()
         if not self._repeating:
@@ -326,7 +333,7 @@ class TimerRunner(Observer):
             self.check()
 
     def offer_set_aside(self) -> None:
-        """Let a member lead whose release understands timers that are set aside."""
+        """Hand the leadership to a member whose release can run the timers that this release has set aside."""
         releases, types = self._releases, self._program.timer_types
         if not (ids := self.timers.ids_set_aside):
             self._refused.clear()

@@ -27,7 +27,7 @@ from ...declaring.replicated import Replicated
 from .passive import CONSTANTS
 
 VALUES_MAX: Final = 20_000
-"""A query that refers to more values is assumed to use plain objects."""
+"""The most values that are searched for one query. Beyond that, it is assumed to use non-transactional objects."""
 
 ITEMS_MAX: Final = 256
 """How many items of each container are searched for replicated objects."""

@@ -246,7 +246,10 @@ class _ShortCode:
             require(self._is_settled(inspect.getattr_static(self._replica, name, self)))
 
     def _is_settled(self, value: object) -> bool:
-        """Whether a variable holds plain data for good. One that is None may get a client or a function later."""
+        """Whether a variable's value is plain data, and can be expected to stay so.
+
+        None does not count, because the program may later replace it with a client or a function.
+        """
         return value is not None and self._is_data(value)
 
     def _is_data(self, value: object) -> bool:

@@ -131,8 +131,8 @@ class AuditKeeper:
     def remember(self, found: Found) -> None:
         """Record a difference between replicas in the audit file, until an operator has seen it."""
         is_own = any(each.difference == found.difference and not each.is_dispute for each in self.found)
-        # Do not replace the record of this node's own difference by that of a dispute, which the repair of another
-        # member would remove.
+        # If this node's state is already recorded as wrong, do not record the same difference as a mere dispute.
+        # A dispute has no majority, and is forgotten when another member is repaired.
         if found not in self.found and not (found.is_dispute and is_own):
             others = [each for each in self.found if each.difference != found.difference]
             self.found = (*others[: FOUND_MAX - 1], found)
@@ -178,7 +178,8 @@ class AuditKeeper:
 
         Call this in the snapshot thread before the checkpoint gets its name, because a start would use it from then on.
         """
-        # Write the differences too, because a start from that checkpoint has no other evidence of them.
+        # Also write the differences between replicas that were found so far.
+        # After a restart from the downloaded checkpoint, nothing else would show them.
         self._file.update(download=download, found=self.found, copied_from=source)
 
     def record_repair(self, download: Download) -> None:
@@ -195,7 +196,10 @@ class AuditKeeper:
 
     @property
     def continued_index(self) -> LogIndex:
-        """The last entry that let this node keep its own outcomes of statements, in place of those of the leader."""
+        """The index of the last entry that let this node continue although logged SQL had another outcome here, or 0.
+
+        The node has then kept its own outcome in place of the leader's.
+        """
         return self._file.stored.continued_index
 
     def record_continued(self, index: LogIndex, done: Callable[[BaseException | None], None]) -> None:

@@ -92,7 +92,7 @@ class _Unconfirmed(_Unchecked):
 class Mismatch:
     """The stages in which re-executed commands had another outcome, or a restore has changed the state.
 
-    has_witness: the source of its repair has the same state, so the checksum entry was wrong.
+    has_witness: the member that a repair copies from has the same state as this node, so the checksum entry was wrong.
     """
 
     difference: str
@@ -144,10 +144,10 @@ class ReplayJudge:
     """Tracks whether the old commands that a node has executed again (its replay) had their acknowledged outcome.
 
     on_changed: called when calls may have to wait, or may continue.
-    remedy: what a refusal advises in addition.
+    remedy: further advice for the error with which the node refuses to start.
     is_mismatch_expected: no operator needs to acknowledge a mismatch, because a copy will end it.
-    awaits_skipped: the program has gone back, and is still to be compared with the checkpoint of the later one. Until
-        then no repair begins that could return to the own state, because that would cancel the comparison.
+    awaits_skipped: after a rollback, the state is still to be compared with the later program's checkpoint. Until
+        then no repair begins that could fall back to this node's own state, because that would cancel the comparison.
     awaits_trial: a repair has ended, and calls wait for the outcome of its `SnapshotTrial`.
     wrote_last_checksums: the last checksum entry in the log at the start is of this program.
     """
@@ -179,7 +179,7 @@ class ReplayJudge:
         self.awaits_skipped = start.has_gone_back
         self.awaits_trial = self.wrote_last_checksums = False
         self._has_run_before = False
-        """Whether this program has written an earlier checksum entry. Then it must be possible to go back to it."""
+        """Whether this program has written an earlier checksum entry. If so, a rollback to it must be able to start."""
 
     @property
     def is_unchecked(self) -> bool:
@@ -231,13 +231,16 @@ class ReplayJudge:
     # -- which programs are refused
 
     def is_refusable(self, entry: ChecksumEntry) -> bool:
-        """Whether a replay that contradicts this entry keeps the node from starting."""
+        """Whether the node must refuse to start if its re-executed commands contradict this checksum entry.
+
+        That is so if another program wrote the entry, and this program may be new.
+        """
         may_be_new = not (self._start.is_unchanged or self._has_run_before)
         return may_be_new and self._comparer.is_foreign(entry)
 
     def note_writer(self, entry: ChecksumEntry) -> None:
-        # After a return to an earlier program, its own old entries do not count. The replay is judged by the checkpoint
-        # of the later program instead.
+        # A checksum entry of this program shows that it has run before, so a mismatch does not prevent its start.
+        # That does not apply after a rollback, where the state is compared with the later program's checkpoint instead.
         if not (self._comparer.is_foreign(entry) or self._start.has_gone_back):
             self._has_run_before = True
 
@@ -263,13 +266,13 @@ class ReplayJudge:
         """
         stage, deadline_ns = self.stage, self._context.after_timeouts(1)
         if isinstance(stage, Contradicted):
-            # Extend the wait for a state, because a node that joins may not know the present members yet.
+            # Wait longer for a copy of a member's state, because a joining node may not know the present members yet.
             stage.deadline_ns = max(stage.deadline_ns, deadline_ns)
         elif isinstance(stage, _Reported):
             return
         elif self._checkpoints.is_disputed:
-            # The state differed from the checksums before, so they cannot judge a replay. The node keeps its state and
-            # its vote.
+            # The members already disagreed without a majority, so the checksums cannot verify re-executed commands.
+            # The node keeps its state, and still counts when replicas are compared.
             self._progress.replayed_index = 0
         elif self._local.takes_snapshots and not (self._start.is_unchanged or self._is_outvoted):
             if isinstance(stage, _Unconfirmed):
@@ -363,8 +366,8 @@ class ReplayJudge:
             return
         mismatch.is_remembered = True
         program, has_peers = self._context.program, bool(self._context.raft.link_peers)
-        # A node whose program is blamed is not ready. A single node is never blamed, because no other could serve
-        # instead.
+        # If the mismatch is attributed to this node's program, the node reports that it is not ready.
+        # That is never done in a cluster of one node, because no other could serve instead.
         is_blamed = has_peers and program != LIBRARY_ONLY and not mismatch.has_witness
         self._audit.remember(Found(mismatch.difference, program if is_blamed else None, mismatch.has_witness))
 
@@ -421,15 +424,16 @@ class ReplayJudge:
         if self.awaits_skipped and not self.is_fatal:
             return None
         if isinstance(stage, _Unconfirmed):
-            # Each member is asked once, because the state may well be right.
+            # Ask each member only once for a copy of its state, because this node's own state may well be right.
             return None if repair.rounds.failed else stage.need
         if not isinstance(stage, Mismatch) or repair.restore_has_failed:
             return None
         is_stuck = isinstance(stage, Stuck)
         # In these cases the node itself knows that its state is wrong, so it may take a state that only one member has.
         is_broken = is_stuck or stage.cause == "restore"
-        # After going back, this program may be unable to restore the state of a member. The error of that restore
-        # suggests a declaration, but none can help. So the node stops with the mismatch instead.
+        # After a rollback, this program may be unable to restore a state that a later program has saved.
+        # The error of that restore would advise a declaration in the code, which cannot help here.
+        # So the node stops with ReplayMismatch instead.
         is_later_state = self._start.has_gone_back and not is_stuck
         raises_no_alarm = isinstance(stage, OnTrial | Stuck) and self._checkpoints.mismatch is None
         return Need(
@@ -446,7 +450,8 @@ class ReplayJudge:
         stage = self.stage
         if isinstance(stage, Mismatch):
             stage.has_witness = has_witness
-        # A `SnapshotTrial` may yet show equal states, and an entry that cannot be executed is no difference.
+        # Two stages are not reported to the operator, because they prove no difference between replicas.
+        # In `OnTrial` the states may yet turn out equal, and in `Stuck` an entry could not be executed at all.
         if isinstance(stage, Contradicted) and not isinstance(stage, OnTrial | Stuck):
             self._remember(stage)
 
@@ -466,5 +471,6 @@ class ReplayJudge:
             self.awaits_trial = True
             stage.trial.conclude(partial(self._concluded_trial, stage, self._reports.disputed_index, copy))
         elif isinstance(stage, Contradicted) and stage.is_remembered:
-            # The difference may have become certain only during the repair, whose copy was then saved as a routine one.
+            # Keep the file with the replaced state for the operator.
+            # If the difference became certain only during the repair, later repairs could otherwise delete that file.
             self._repair.replaced.keep(copy)

@@ -28,16 +28,17 @@ migrate: try a migration for the cluster.
 _DENIED: Final[dict[str, tuple[Right, ...]]] = {
     # The node has executed old commands again (a replay), and has not compared the outcome yet.
     "unchecked": ("answer", "vouch"),
-    # The replay of an edited program is not compared yet. If it were saved and then refused, the previous program could
-    # no longer start from its own state.
+    # A changed program has re-executed old commands, and their outcome is not verified yet.
+    # If it saved that state and were then refused, the previous program could no longer start from its own state.
     "unchecked edit": ("save",),
     # Replayed results are not compared yet. As a leader, the node would log them as the acknowledged ones.
     "unchecked results": ("log",),
     # After a return to an earlier program, the state is not compared yet with the checkpoint of the later one.
     "gone back": ("answer", "save"),
-    # The data on disk has not been compared yet, or calls wait for a member that has the data as it was acknowledged.
+    # The data on disk includes re-executed commands that are not verified yet, or the node waits to copy the
+    # acknowledged data from a member.
     "held data": ("answer", "vouch", "supply"),
-    # A replay had another outcome, and calls wait for the state of a member.
+    # Re-executed commands had another outcome than the acknowledged one, and calls wait for a copy of a member's state.
     "contradicted": ("answer", "lead", "count", "log", "vouch", "send", "supply", "save", "migrate"),
     # A replay had another outcome, but no member has supplied a state, so the node serves its own.
     "reported": ("count", "vouch"),
@@ -45,11 +46,11 @@ _DENIED: Final[dict[str, tuple[Right, ...]]] = {
     "outvoted": ("lead", "log", "send", "supply", "migrate"),
     # A majority has another state, and the node has recorded that on disk.
     "quarantined": ("admit",),
-    # A difference is not on disk yet, so a restart would forget it.
+    # The node has found that its state differs, but has not recorded that on disk, so a restart would forget it.
     "recording": ("answer",),
     # The node's release cannot use the state, or the node has stopped at an entry that it cannot apply.
     "unusable": ("admit", "lead", "migrate"),
-    # The node gets no further than an entry that it cannot repeat.
+    # The node has halted at an entry that it cannot replay, and has no outcome of its own with which to continue.
     "halted": ("supply",),
     # The state is about to be replaced.
     "repairing": ("supply", "save", "migrate"),
