@@ -89,8 +89,8 @@ def with_added_fields(base: Schema, extended: Schema) -> Schema:
     indexes = [pair.former_index for pair in pairs]
     added: dict[int, list[Field]] = {}
     for pair in pairs:
-        # If one stored class has become several, its new fields are left out, because they belong to only some of its
-        # values.
+        # If the new type uses several classes where the stored type had one, do not add their new fields to that one.
+        # Each such field would apply to only some of the stored class's values.
         is_split = indexes.count(pair.former_index) > 1
         fields = _new_fields_with_defaults(pair)
         if fields and not is_split:

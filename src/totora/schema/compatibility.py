@@ -318,8 +318,8 @@ class SchemaComparison:
         if self._use in (Use.DECODED, Use.RESTORED):
             self._compare_decoding(former, now, path)
             return
-        # For log entries, defaults that the new program omits count too, because members with the former program decode
-        # those entries.
+        # Encoded values lack the fields that have their defaults if the writer's class omits defaults.
+        # For log entries the new program is a writer too, because members with the former one decode its entries.
         omits_defaults = former.omits_defaults or (now.omits_defaults and self._use is Use.ENTRIES)
         kept = self._kept.setdefault(former, set())
         gone = list[Field]()

@@ -125,8 +125,8 @@ class CallMatch:
             self.arguments = Matching(written, read, purpose, in_force)
             self.lacked = {each for each in self.arguments.lacked if each[0] != self.name}
             self.dropped = self.arguments.dropped
-            # If the caller has a field in only one of two classes with the same name, its value would count as a
-            # default.
+            # Fields that the caller's release lacks are tracked by class name, and count as having their defaults.
+            # So refuse the call if another class with that name has the field, whose value would count as a default.
             for label, field in sorted(self.lacked & self.arguments.given):
                 raise Mismatch(
                     f"the caller has `{field}` in only one of two classes that are named {label} here"

@@ -38,7 +38,8 @@ def require_finished_call(replica: Any, name: str, result: object, *, changes: b
     if type(result) not in DEFERRED or is_generator_expression(result) or not follows(Rule.FINISHED_CALLS):
         return
     if changes and _runs_on_every_node():
-        # The state keeps the failure if the call has an idempotency key or belongs to a timer.
+        # Nodes with an earlier feature level would not fail this command, so the log must require this level.
+        # The failure becomes part of the state if the call has an idempotency key or belongs to a timer.
         group_of(replica).depend_on(Rule.FINISHED_CALLS)
     require_finished(name, result)
 

@@ -180,7 +180,8 @@ class Transactional(Replicated):
     def __totora_direct__(self, name: str, changes: bool, method: Callable[[], R]) -> R:
         outer = current()
         running = running_here()
-        # A method of a plain class has no transaction. It is a query if it has no `Moment`, which only commands get.
+        # If the caller is a method of a non-transactional class, no transaction tells whether it is a query.
+        # `running.moment` tells that instead, because it is set only for commands.
         is_in_plain_query = outer is None and running is not None and running.moment is None
         is_in_query = is_in_plain_query or (outer is not None and not outer.writes)
         if changes and is_in_query:

@@ -83,7 +83,10 @@ class Agreement:
         self._rewritten: Final = {
             name for name, each in self._stores.items() if is_migration and each.unindexed
         }
-        """The tables whose rows a migration stores again, with the indexed fields that decoding fills in."""
+        """The tables whose rows the running migration stores again, even if their decoded values are unchanged.
+
+        Some of their rows lack an indexed field, which only decoding fills in until it is stored.
+        """
         self.hidden: Final = {} if is_migration else self._hidden_classes()
         self.pending: Final[list[TypeAgreed]] = []
 
@@ -247,10 +250,10 @@ class Agreement:
         return name in self._stores and self._stores[name].keys is not None
 
     def _adopt_shared_type(self, name: Name) -> bool:
-        """Record the last type that all members shared, if this release extends that type even further.
+        """Widen the type of `name` in the log to the last type that all members declared, and return whether it did.
 
-        Returns whether it was recorded. The release before that type is then two releases back, so no rollback to it is
-        needed.
+        This happens only if this release extends that shared type even further. The log's narrower type then only
+        serves a rollback by two releases, which need not be possible.
         """
         declared = self._declared[name]
         agreed = self._agreed.get(name)
@@ -334,7 +337,8 @@ class _Check:
     def value(self, data: bytes, name: str) -> bytes:
         """Convert an event or a job to the type that the log has recorded for it.
 
-        Unlike a row, which the codec of its table has completed already, it first passes `Reading.written`.
+        Omitted fields first get this program's defaults, where a reader would assume others. Rows do not need that step
+        here, because the codec of their table has done it.
         """
         try:
             data = self._reading.written(data)
@@ -405,12 +409,12 @@ def _of_values(name: Name, agreed: Agreed, schema: Schema) -> Schema:
 
 
 def _hidden(declared: Schema, agreed: Agreed, version: int) -> set[str]:
-    """Return the classes of which this program lacks stored fields.
+    """Return the names of the record classes whose stored values have fields that this program does not know.
 
-    That includes those whose removal it declares. They stay until the version of the removal is in force.
+    A field that the program declares as removed counts too, because it stays until that version is in force.
 
-    The set is empty if rows may also have unknown fields of an earlier type. `_Check` then refuses to change those
-    rows.
+    The set is empty if rows may also have unknown fields from a type before the one that the log now records. `_Check`
+    then refuses to change those rows.
     """
     if any(_loses_fields(each, declared, version) for each in agreed.earlier):
         return set()
@@ -448,7 +452,10 @@ def _has_added_fields(declared: Schema, agreed: Schema) -> bool:
 def with_common_types(
     declared: Mapping[Name, Schema], agreed: Mapping[Name, Agreed]
 ) -> Iterator[tuple[Name, Agreed]]:
-    """Yield the log's types whose `common`, the type that all members share, changes once all have `declared`."""
+    """Yield the updates to the log's record of types that are due once all members have the `declared` types.
+
+    Only `Agreed.common` changes. It holds the type that all members share, if that adds fields to the recorded type.
+    """
     for name, each in agreed.items():
         if name in declared and name[1] != VALUES:
             has_added = _has_added_fields(declared[name], each.schema)

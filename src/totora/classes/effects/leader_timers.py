@@ -20,9 +20,9 @@ _ENCODE: Final = msgspec.msgpack.Encoder().encode
 
 
 class LeaderTimers:
-    """The timers of a `LeaderState`.
+    """The timers as the leader sees them, including the changes of commands that are not applied yet.
 
-    It holds the changes that may not be applied yet, and reads all else from the applied timers.
+    Only the leader's changes are kept here. All other timers are read from the applied state.
 
     rules: the feature level of the entries that get the effects.
     records_types, records_failures: whether the log gets `TimerTyped`, and `TimerFailed`. Members with an earlier
@@ -41,9 +41,9 @@ class LeaderTimers:
         self._candidates: Final[list[tuple[int, int]]] = []
         """A heap with the due time and the ID of each timer from which `earliest` chooses."""
         self._typed: Final[dict[str | int, int]] = {}
-        """The ID of the first timer whose type this leader has recorded, by command, or by ID for a repeating timer.
+        """For each command, the ID of the timer from which on this leader has logged the command's argument types.
 
-        `settle` does not clear this.
+        A repeating timer has its types logged separately, so its key is its own ID. `settle` does not clear this.
         """
 
     def settle(self) -> None:
@@ -86,7 +86,7 @@ class LeaderTimers:
             name = name_of_call(change.call)
             has_single_type = change.id >= OWN_IDS
             key = change.id if has_single_type else name
-            # The type of a repeating timer is forgotten after its end, so it is recorded each time.
+            # Log the argument types each time a repeating timer is set, because they are dropped when it ends.
             is_recorded = not has_single_type and key in self._typed
             if key in types or is_recorded:
                 continue

@@ -190,8 +190,8 @@ class Scan:
             for detail in dict.fromkeys(filter(None, map(_dropped_detail, chunk.values))):
                 self._report_change(chunk, detail)
         variant = variant_for(chunk.layout, kind)
-        # The order of a set's members decides where cycles are cut. It differs between replicas, so they cannot compare
-        # this attribute.
+        # To save a reference cycle, some references become placeholders, and the order of a set decides which.
+        # That order differs between replicas, so they cannot compare an attribute with such a set.
         if kind is Members:
             self._found.incomparable.add(chunk.root[:2])
         elif kind not in chunk.layout:
@@ -220,8 +220,8 @@ class Scan:
             records = [each for each in chunk.values if _is_set(each, name, member)]
             if not records:
                 continue
-            # In a value whose cycles were replaced by placeholders, a recursive record is not decoded, because its code
-            # must not see them.
+            # If reference cycles were replaced by placeholders, a record of a recursive class may contain one.
+            # Skip its trial decoding then, because code such as `__post_init__` must not see a placeholder.
             copies = None if self.originals and variant.is_recursive else self._decoded(records, variant)
             if copies is None or _computes_other(name, records, copies):
                 self._report_change(
@@ -235,8 +235,8 @@ class Scan:
             return min(map(str, set[Any]().union(*records) - names), default=None)
         found: set[str] = set[str]().union(*map(vars, records)) if hasattr(records[0], "__dict__") else set()
         others = {name for name in found - names if not _is_derived(kind, name)}
-        # In a value with cycles, a recursive record is restored without its code, so all attributes but its fields are
-        # lost.
+        # In a value with reference cycles, a record of a recursive class is restored without `__post_init__`.
+        # So it loses every attribute that is not a declared field.
         if self.originals and variant.is_recursive:
             return min(others, default=None)
         for name in sorted(others):
@@ -254,7 +254,8 @@ class Scan:
             layout = Layout({variant.kind: variant})
             builder, encoded = Builder(), encode_each(records, encode)
             copies = [builder.value(each, layout) for each in encoded]
-            # The builder does not notice the rejection by a validator or a constraint.
+            # Note whether any record fails its own checks.
+            # `Builder` misses validators and constraints, so msgspec decodes the records too.
             self._found.has_rejected |= builder.has_rejected or _rejects(
                 variant, map(with_stand_ins, encoded)
             )
@@ -274,8 +275,8 @@ class Scan:
     def _convert(self, chunk: _Chunk, indexes: Iterable[int]) -> None:
         for at in indexes:
             value = chunk.values[at]
-            # Fail the snapshot, as earlier releases do for this model. The node then keeps its log, which restores the
-            # state exactly.
+            # This pydantic model does not have its annotated class, so decoding would change it.
+            # Fail the snapshot, as earlier releases do. The node then keeps its log, which restores the state exactly.
             if is_model(type(value)):
                 raise SnapshotFailed(f"{chunk.label} {_described(value)}")
             # Corrections are stored as JSON, which might not keep a huge integer or a lone surrogate.
@@ -373,8 +374,9 @@ def _computes_other(name: str, records: Sequence[Any], copies: Sequence[Any]) ->
 
 
 def _indexed(values: list[Any]) -> set[int]:
-    """Return the IDs of the values of a computed attribute, and of the items inside them.
+    """Return the `id` of each of these values and of their items, to detect objects that a restore would duplicate.
 
+    The values belong to an attribute that is computed instead of stored, such as a lookup table from `__post_init__`.
     The items of a collection that something else refers to are left out, because a restore corrects it in place.
     """
     counts = _references(values)
@@ -392,7 +394,10 @@ def _is_derived(kind: type, name: str) -> bool:
 
 
 def _differs(name: str, *groups: Sequence[Any]) -> bool:
-    """Whether an attribute differs between records and their copies by more than corrections restore."""
+    """Whether the attribute `name` differs between records and their decoded copies.
+
+    Unequal values with the same encoding do not count, because a snapshot stores corrections for those.
+    """
     one, other = ([getattr(record, name, msgspec.UNSET) for record in group] for group in groups)
     # Look for a missing attribute first, because comparing the values is slow if each refers to a large owner.
     if any((a is msgspec.UNSET) != (b is msgspec.UNSET) for a, b in zip(one, other, strict=True)):

@@ -58,7 +58,8 @@ def _with_logged_history(stored: Catalog, logged: Catalog) -> Catalog:
     The migrations of a version that the log has not recorded yet are kept, because only the directory knows them.
     """
     if logged.history is None:
-        # Drop the directory's history too, because it may only have assumed that its migrations have run.
+        # The log has no record of which migrations have run.
+        # Drop the data directory's record too, because that may be only an assumption.
         return replace(stored, history=None)
     if stored.history is None and stored.version > logged.version:
         return stored
@@ -91,9 +92,9 @@ def _without_stale_removals(stored: Catalog, logged: Catalog) -> Catalog:
 
 
 def _with_logged_values(stored: Catalog, logged: Catalog) -> Catalog:
-    """Replace the value types of each object by those that the log has recorded, and those from before it did so.
+    """Correct the data directory's list of value types for each object, such as a queue, by the list in the log.
 
-    Stored values can have no other types.
+    Types that were in use before the log began to record types are kept. Stored values can have no other types.
     """
     objects = dict(stored.objects)
     for name in objects.keys() & logged.objects.keys():
@@ -110,10 +111,10 @@ def _contradicts(stored: Catalog, logged: Catalog) -> bool:
 
 
 def _with_marks_of(now: Catalog, stored: Catalog, logged: Catalog) -> Catalog:
-    """Copy the `Since` versions of this program into the directory's schemas, as far as they fit the log.
+    """Update the data directory's record of the version that has added each command, from this program's `Since`.
 
-    A queue needs no `Since`, so members may differ in it. Any version is right with which a node can execute the whole
-    log.
+    Members may declare different versions for a queue, because its `Since` is optional. Any version up to the one in
+    which the log first has the object is accepted, because a node can then execute the whole log.
     """
     commands = dict(stored.commands)
     for name in commands.keys() & now.commands.keys():

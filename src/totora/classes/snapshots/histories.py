@@ -69,9 +69,10 @@ class HistoryCapture:
         )
 
     def add_encoded(self, equal: list[bytes]) -> None:
-        """Add the checksums of a history whose events stay encoded.
+        """Add the checksums of an event stream whose events are kept as bytes, without decoding them.
 
-        They cover the latest position, and the events in `equal`, which have a leader's bytes on all replicas.
+        The checksums cover the position of the latest event, and the events in `equal`. A leader has encoded those
+        events, so their bytes are the same on all replicas.
         """
         self._add("", [], History(self.value[1].last), self._totals)
         if equal:

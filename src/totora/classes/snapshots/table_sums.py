@@ -39,7 +39,8 @@ def adopt_checksums(
     """
     for name, attribute, store in tables_in(objects):
         label, layout = f"{name}.{attribute.stored}", attribute.layout
-        # Code of the user may give other values in this process, which only new checksums show.
+        # Do not reuse the saved checksums if decoding runs code of the user, such as `__post_init__`.
+        # That code may give other values in this process, and the saved checksums would hide the difference.
         runs_code = hashes_records(layout) or any(each.runs_code for each in layout.within())
         if store in as_saved and not runs_code:
             sums = checksums_of(label, saved)

@@ -131,7 +131,8 @@ def _update(
             raise
         except Exception as error:  # An edited `__post_init__` may raise anything.
             if (group := as_owner(store.replica).group) and group.database.agreed:
-                # The bytes of an unreadable row can stand for its value, because all replicas have them from a leader.
+                # The row cannot be decoded, so use the checksum of its bytes instead of its value.
+                # A leader has encoded these bytes, so they are equal on all replicas.
                 subtract_checksums(sums, {label: crc32(row)})
                 continue
             raise SnapshotFailed(
@@ -143,7 +144,7 @@ def _update(
 
 
 class _Changed:
-    """Collects rows, and passes them on in groups."""
+    """Buffers the changed rows of a table, so that `update` adjusts the table's checksums for many rows at once."""
 
     def __init__(self, update: Callable[[dict[Any, bytes]], None]) -> None:
         self._update: Final = update

@@ -118,7 +118,8 @@ class RowCodec:
         except Unfit as unfit:
             raise Unstorable(Difference(unfit.path, LEFT_OUT)) from None
         except RecursionError as error:
-            # The value's depth is within the limit, so other replicas may have enough stack. Only this node may fail.
+            # Treat this as a failure of this node, and not as the outcome of the command.
+            # The value's depth is within the limit, so replicas with a larger stack may store it.
             raise LocalFailure("the stack is too small for a row: raise sys.setrecursionlimit") from error
 
     def is_same(self, value: Any, row: bytes) -> bool:
@@ -145,7 +146,8 @@ class RowCodec:
         def compare() -> None:
             stored = self.decode(row)
             content = self.content_of(stored)
-            # A default or a `__post_init__` may give another value each time.
+            # Report no change if decoding the same row twice gives different values.
+            # A default or a `__post_init__` may cause that.
             if content == self.content_of(value) or content != self.content_of(self.decode(row)):
                 return
             # The empty path is the fallback if the comparison fails, since nothing has checked the types in the value.

@@ -307,8 +307,8 @@ class Undo:
             raise Failed(f"it had {escape(record.former.lacks):.200}: deploy a release that has this data")
         try:
             decoded = source.decode(value)
-            # Only the values of attributes are encoded again. Those of ready-made objects keep their bytes, by which
-            # they are compared.
+            # Encode a value again only if it belongs to an attribute of the user's class.
+            # A value of totora's `Dict` or `Set` keeps its bytes, because those objects compare values by their bytes.
             if source.attribute is not None:
                 value = source.encode(record.key, decoded, self._cluster.version)
         except (ValueError, InvalidRequest, VersionTooNew) as error:

@@ -70,7 +70,8 @@ class Imported:
     def write(self, data: Path, id: NodeId, nodes: Mapping[NodeId, Address], token: str = "") -> None:
         """Create the data directory of a member. Members form one cluster if they have the same file, nodes and token."""
         contents, signature = self.contents, self._objects.signature
-        # The log begins at the revision, because `Store.skip_numbers` relies on no revision being above its index.
+        # Begin the log at the index that equals etcd's revision.
+        # After a restore, `Store.skip_numbers` derives an unused revision from the index, which must not be lower.
         write_first_state(
             data,
             id,

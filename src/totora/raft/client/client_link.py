@@ -200,7 +200,7 @@ class ClientLink:
     def open_group(
         self, need_bytes: int, limit_bytes: int, timeout_s: float | None, resolve: ResolvePart
     ) -> RequestGroup:
-        """Open a group for the single-entry requests of this iteration of the event loop.
+        """Open a group that collects the entries proposed in this iteration of the event loop, to send them together.
 
         Raises the errors of `submit`.
         """

@@ -299,8 +299,9 @@ class Loan:
         return request if isinstance(request, OwnRequest) else None
 
     def end(self) -> tuple[Turn, OwnRequest | None, bool]:
-        """End the callers' direct use of the socket, by taking the next step of the current `Turn` before a caller can.
+        """Take the socket back for the event loop, from the callers that have been using it directly.
 
+        This atomically marks the next step of the current request as ended, so that no caller can take that step.
         Returns the last `Turn`, its unfinished request if any, and whether that request's caller still has the socket.
         """
         turn = self.turn

@@ -145,10 +145,10 @@ class RequestQueue:
             yield message
 
     def kind_of(self, request_id: int) -> Kind | None:
-        """Return the kind of progress to expect for a request that is being sent.
+        """Classify a request that is being sent, for the check that detects a node which makes no progress.
 
-        Returns None for a query that waits at the node for a change of the state, because another query is repeated to
-        watch that node.
+        Returns None for a query that stays at the node until the state changes. That query needs no check, because
+        another one is repeated with a short timeout to test the node.
         """
         if request_id in self._parked:
             return None

@@ -272,8 +272,9 @@ class Proposals:
         """Begin another attempt, with the same numbers, for each proposal whose last one was rejected or may be lost."""
         proposals = []
         for proposal in self.in_flight:
-            # The rest of a partly answered proposal waits until it is the oldest. Each attempt may add a batch, which
-            # could push an earlier unanswered proposal out of the session table.
+            # If the leader has committed only part of a proposal, send the rest only once all earlier ones have ended.
+            # The cluster detects duplicates only among a session's latest batches.
+            # Each attempt may add a batch, and so make the cluster forget an earlier, unanswered proposal.
             must_wait = proposal.is_rest and proposal is not self.in_flight[0]
             if not proposal.is_sent and not must_wait:
                 self._mark_sent(proposal, now)
@@ -572,7 +573,8 @@ class Proposals:
         certain = proposal.had_no_effect_before and not response.appended
         without_effect = []
         for other in (proposal, *following):
-            # If the large proposal was certainly not appended, the gap has kept all later ones out of the log too.
+            # The leader accepts a session's proposals only in order.
+            # So if the oversized proposal was certainly not appended, neither were the later ones.
             if certain and other.had_no_effect_before:
                 without_effect.append(other)
             else:

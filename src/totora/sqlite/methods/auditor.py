@@ -72,9 +72,10 @@ class RecordedAuditor(StoredAuditor):
     _may_continue = False
     """Whether a majority that has stopped at logged SQL which it cannot replay may keep its own rows, and continue."""
     _choosers: frozenset[NodeId] = frozenset()
-    """The members whose repair waits for the rows of this node, which has stopped at SQL that it cannot replay.
+    """The members that an operator has told to repair themselves from this node's rows, and that wait for them.
 
-    Each of them makes this node try once to continue with its own rows.
+    This node has stopped at logged SQL that it cannot replay. For each such member, it tries once to continue past that
+    SQL with its own rows.
     """
     _continued: RepairStatus | None = None
     continuation: Continuation
@@ -91,9 +92,10 @@ class RecordedAuditor(StoredAuditor):
 
     @property
     def is_changed(self) -> bool:
-        """Whether the data may have values that differ because of another SQLite (`NodeStatus.has_foreign_values`).
+        """Whether the data may differ from the leader's, because the leader ran its SQL with another build of SQLite.
 
-        It is true before the file has such a value, and also after a restart.
+        The flag is set before this node replays such SQL, and survives a restart. The status shows it as
+        `NodeStatus.has_foreign_values`.
         """
         return not self._history.has_vote
 
@@ -104,7 +106,10 @@ class RecordedAuditor(StoredAuditor):
 
     @property
     def warning(self) -> Explanation | None:
-        """The warning about unconfirmed data, if any. Another build of SQLite is reported by `EngineCheck` instead."""
+        """The warning that replayed data is not yet confirmed to be what was acknowledged, or None.
+
+        `EngineCheck` warns separately if the leader has another build of SQLite.
+        """
         return Explanation(text) if (text := self._unconfirmed_warning) else None
 
     # -- when every member has replayed SQL from another build of SQLite
@@ -146,8 +151,8 @@ class RecordedAuditor(StoredAuditor):
     def prepare_backup(self) -> bool:
         """Return whether a backup may contain the present state.
 
-        Even flagged data may be saved in a dispute, or if the better members have halted, because an operator then
-        chooses among the backups of all members.
+        Even unconfirmed data may be saved if the members cannot agree on a state, or if all members with more
+        trustworthy data have stopped applying entries. An operator then chooses among the backups of all members.
         """
         return bool(self.majority.dispute) or self._are_better_members_halted or super().prepare_backup()
 
@@ -268,10 +273,10 @@ class RecordedAuditor(StoredAuditor):
         self.continuation.stopped(halt, declare_and_report)
 
     def compare(self, index: LogIndex, entry: ChecksumEntry) -> None:
-        """Compare the data with a checksum in the log, unless a repair has let the node keep its own rows at that
-        index.
+        """Compare the data with a checksum that the leader has logged, unless a repair has made that obsolete.
 
-        Such a checksum describes the rows of the outvoted leader.
+        If a majority cannot replay the leader's SQL, an operator can let it keep its own rows. Checksums from before
+        that decision describe the leader's rows, so they are skipped.
         """
         if index > self.audit.continued_index:
             super().compare(index, entry)
@@ -289,8 +294,8 @@ class RecordedAuditor(StoredAuditor):
         for event, indexes in ("records_undone", undone), ("records_recounted", recounted):
             for start in range(0, len(indexes), LISTED_MAX):
                 self._context.log("warning", event, indexes=list(indexes[start : start + LISTED_MAX]))
-        # The warning names the whole range of entries, also after a restart. Later SQL may use the rowid of a row that
-        # was rolled back, and cannot be told from the rest.
+        # Tell the operator to check all entries since the SQL that could not be replayed, also after a restart.
+        # Any of them may use the rowid of a row that was rolled back, and the node cannot tell which do.
         to_check = halt.index, batch.first_index - 1
         self._context.log("warning", "records_to_check", first=to_check[0], last=to_check[1])
         # Quarantine a node that has replayed the SQL at which the majority halted. If a restored state already includes

@@ -110,8 +110,8 @@ class Continuation:
             return
         for batch in batches:
             halt, index = continued_in(batch), batch.first_index
-            # An entry for an earlier halt counts too, because this node may have restarted, or restored a snapshot,
-            # among the records that it covers.
+            # A `Continued` entry covers all logged SQL from its halt on, so one for an earlier halt counts too.
+            # This node may have restarted or restored a snapshot within that range, and so have halted later.
             if halt is not None and (halt == search.halt or halt.index < search.halt.index):
                 self._audit.record_continued(index, partial(self._resume, search, index))
                 return

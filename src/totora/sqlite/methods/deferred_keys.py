@@ -84,9 +84,10 @@ class DeferredKeys:
         for size in _SIZES:
             for are_counted in (False, True):
                 self._execute("SAVEPOINT totora_sign")
-                # Deleting `size` orphans lowers the count, but stops at zero. If their insert was not counted, the
-                # count reaches zero from any value between 1 and `size`. If it was counted, it does so from any value
-                # between `-size` and -1.
+                # SQLite only reveals whether its count of violations is zero, so try to move the count to zero.
+                # Insert `size` rows, and delete them as orphans, which lowers the count but stops at zero.
+                # If the inserts did not count as violations, any count from 1 to `size` ends at zero.
+                # If they did, any count from `-size` to -1 does.
                 self._are_orphans = are_counted
                 self._execute(_ADD_CHILDREN.format(size))
                 self._are_orphans = True

@@ -33,7 +33,10 @@ _TOKEN: Final = re.compile(
 _EARLY_TOKEN: Final = re.compile(
     _TOKENS_WITH.format(unclosed=r"""['"`[]""", parameter=r"[:@] [\w$\x80-\U0010ffff]+"), _TOKEN.flags
 )
-"""The tokenizer for entries before `Rule.SQLITE_PARAMETERS`. The argument `is_early` selects it."""
+"""The former SQL tokenizer, kept so that old log entries are checked as they were originally.
+
+The argument `is_early` selects it for entries from before the feature level `Rule.SQLITE_PARAMETERS`.
+"""
 
 # This pattern has no lookahead, because early releases of Python 3.11 keep the position of a failed one within `*+`.
 _SIMPLE_STATEMENT: Final = re.compile(

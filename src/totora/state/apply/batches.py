@@ -174,9 +174,10 @@ class ExecutedBatches:
         self._calls.applied(first_index, outcomes)
 
     def _end_renewals(self) -> None:
-        """End a batch that has only renewed leases.
+        """Finish applying a batch whose commands have only renewed leases.
 
-        It counts as a change only if something may have expired before it.
+        Renewals alone do not advance `Progress.changed_index`. But the batch also advances the time, so it counts as a
+        change if a deadline, such as the expiry of a lease, may have passed.
         """
         progress = self._progress
         if self._time.age_ns >= progress.quiet_until_ns:

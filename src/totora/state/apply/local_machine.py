@@ -208,7 +208,10 @@ class LocalMachine:
         return None, None
 
     def storage_digest(self, settings: Settings) -> int:
-        """Return a checksum of the choices about storage that the stored types do not show, or 0 without any."""
+        """Return a checksum of how the program stores its data, beyond the types, or 0 if it has no such options.
+
+        For transactional classes, it covers for example which attributes are tables, and who executes the commands.
+        """
         return 0
 
     @property

@@ -245,8 +245,9 @@ class ThreadedQueries:
         with suppress(IndexError):
             while group.rest:
                 self._calls.ask_first(group.rest.pop(), after=passed)
-                # The client of a query that is put back is told so only if a slow query has taken the thread. Otherwise
-                # the query begins very soon, and two more messages would only delay it.
+                # This query goes back into the queue, although its client was told that it has started.
+                # Correct that only if a slow query occupies the thread.
+                # Otherwise the query begins very soon, and two more messages would only delay it.
                 if (unserved := queries.pop().caller) is not None and not has_ended:
                     unserved.queued()
         if not has_ended:
@@ -317,8 +318,9 @@ class ThreadedQueries:
         if (statement := text_of(threaded.message)) is None:
             return threaded.method.running < source.threads_per_method_max
         others = [slow.statement for slow in self.slow if slow.statement is not None]
-        # There is no limit to the number of texts, so abandoned statements count for the total too. A statement that
-        # differs from a slow one only in its values gets none of the reserved threads.
+        # Clients can send any number of different statements, so a limit for each would not bound the threads.
+        # Therefore even abandoned statements that still run count towards the total.
+        # Some threads are reserved for statements that differ from all slow ones in more than their values.
         kept = (
             source.threads_max // KEPT_SHARE if any(each.shape == statement.shape for each in others) else 0
         )
@@ -380,7 +382,8 @@ class ThreadedQueries:
     def _timed_out(self, slow: _Slow, place: str) -> None:
         query, name, now_ns = slow.query, slow.activity().name, self._clock.now_ns()
         self._abandon(slow)
-        # The last attempt of a waiting query has only a moment, so its timeout is not logged.
+        # A query that has waited for a change until its deadline gets one last, very short attempt.
+        # A timeout of that attempt does not show that the query is slow, so it is not logged.
         if not query.is_late and self._logged.allows((name, place), now_ns):
             duration_s = (now_ns - slow.began_ns) / 1e9
             self._host.log("warning", "query_interrupted", call=name, duration_s=duration_s, place=place)
@@ -427,7 +430,8 @@ class ThreadedQueries:
         If a command has woken its key while it ran, it is repeated instead, because it would miss that change.
         """
         query = slow.query
-        # The thread of a stored machine may have been applying commands when the query began.
+        # Compare the index too, to notice commands that an on-disk state machine was still applying in its own thread
+        # when the query began.
         has_changed = slow.view.is_outdated or slow.index != self._host.readable_index()
         was_woken = slow.generation != self._calls.parked.generation or (
             has_changed and slow.wakes.include(topic_of(refusal))

@@ -55,7 +55,11 @@ class Releases:
         self.digests: Final[dict[NodeId, int]] = {}
         self.others: Final[dict[NodeId, Interface]] = {}
         self._turns: Final[dict[NodeId, tuple[int, int, int]]] = {}
-        """For each peer: the digest of its release, its recent attempts to lead, and the end of its pause."""
+        """The back-off for handing the leadership to each peer.
+
+        A value has the digest of the peer's release, its number of recent attempts to lead, and the time from which it
+        may be made leader again.
+        """
         self.on_values: Callable[[dict[str, Schema]], None] = lambda _: None
         self._successor: NodeId | None = None
         self._retry_ns = self._start_ends_ns = 0
@@ -72,7 +76,8 @@ class Releases:
         if peer == self._successor:
             self._successor = None
         elif peer == self._raft.leader_id:
-            # Every member counts the leadership that has just ended, because any member may lead next.
+            # Count the loss of the leader against it, so that a node that keeps failing is made leader less often.
+            # Every member keeps this count, because any of them may lead next.
             self._count_turn(peer)
         self.digests.pop(peer, None)
         self.others.pop(peer, None)

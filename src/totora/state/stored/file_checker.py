@@ -40,7 +40,8 @@ class FileChecker:
     @property
     def failure(self) -> str | None:
         """Why the present file has failed its last check or that at its opening, or None if it has not."""
-        # The problem at the opening is named first, because a rebuild needs a usable snapshot.
+        # A problem that was found when the file was opened may make snapshots unusable.
+        # The operator must fix that first, because rebuilding a damaged file needs a snapshot.
         problem, failed_check = self._data.problem, self._auditor.audit.failed_check
         if problem and failed_check:
             return f"{problem}. Do that first. Also, {failed_check}"
@@ -115,7 +116,8 @@ class FileChecker:
         words = failure and f"has data that failed its check: {failure}"
         if unfinished is not None:
             words = f"{words}. It also {unfinished}" if words else unfinished
-        # A problem at the opening alone must not prevent the comparison of the rows.
+        # Report only a failed or unfinished check to the other members.
+        # A problem that was found when the file was opened must not keep them from comparing their rows.
         reported = (auditor.audit.failed_check or unfinished) and words
         auditor.file_check = replace(auditor.file_check, done=number, failure=reported or "")
         answered, self._served = self._served, []

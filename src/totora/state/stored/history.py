@@ -79,14 +79,15 @@ class History:
 
     @property
     def has_vote(self) -> bool:
-        """Whether the data counts in comparisons, because no re-executed command in it is marked as unconfirmed.
+        """Whether this node counts towards a majority when replicas compare their data.
 
-        Commands whose results are not compared yet are ignored, because that comparison marks them before it is a vote.
+        The node does not count while the effect of a re-executed command is marked as unconfirmed. Commands whose
+        results still await their check are ignored here, because that check marks them before the node's vote is used.
         """
         return not self._flagged_index
 
     def is_own(self, index: LogIndex) -> bool:
-        """Whether this program was in use when the command was new."""
+        """Whether the command at `index` was first executed by the same program as the one that runs now."""
         return self.own_index is not None and index > self.own_index
 
     @property
@@ -105,9 +106,10 @@ class History:
 
     @property
     def record(self) -> HistoryRecord:
-        """The part of this history that is stored for the next start.
+        """The facts about re-executed commands that are stored on disk for the next start.
 
-        The replay of an unchanged program is left out, so that it needs no write.
+        Commands that merely await their check are left out if the program has not changed since their first execution.
+        So re-executing them needs no write of this record.
         """
         unchecked_index = 0 if self.is_own(self.unchecked_index) else self.unchecked_index
         return HistoryRecord(
@@ -146,9 +148,9 @@ class History:
         self.unconfirmed_index = _earliest(self.unconfirmed_index, index)
 
     def hold(self, index: LogIndex) -> None:
-        """Make calls wait because of the replayed command at `index`.
+        """Make calls wait, because re-executing the command at `index` may not have had its original effect.
 
-        This does not apply to an unchanged program, which must always be able to restart.
+        This does nothing if the program has not changed since, because such a program must always be able to restart.
         """
         if not self.is_own(index):
             self.held_index = _earliest(self.held_index, index)

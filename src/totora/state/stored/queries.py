@@ -121,9 +121,10 @@ class StoredQueries(QueryScheduler):
         return all(query.ask is not question for query in self._calls.deferred.copy())
 
     def _answered(self, answered: set[_Question]) -> None:
-        """Pass the answers of a group to their callers, and make its other queries ready again.
+        """Deliver the answers from the state machine's thread, and queue the unanswered queries again.
 
-        A query has left `deferred`, and gets no answer here, if it has ended or the state was replaced.
+        A query gets no answer here if it has ended meanwhile, or if the state was replaced. In both cases it is no
+        longer in `Calls.deferred`.
         """
         calls = self._calls
         self._is_asking = False

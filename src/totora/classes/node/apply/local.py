@@ -191,8 +191,9 @@ class LocalObjects(LocalMachine):
     @property
     def is_known_usable(self) -> bool:
         database = self.objects.database
-        # The last check of the types is not always enough. Before the log lists the program's objects and types,
-        # usability also depends on the peers. While the database has observers, it also depends on the stored values.
+        # In two cases, this release may become unable to use the data although the logged types have not changed.
+        # Until the log lists the program's objects and types, the answer also depends on the peers.
+        # While observers watch the writes to the database, it also depends on the stored values.
         if database.catalog is None or database.observers:
             return False
         return database.agreed is self._usable_types
@@ -217,7 +218,8 @@ class LocalObjects(LocalMachine):
 
     def check_program(self, settings: Settings, fail: Fail, *, has_effects: bool = False) -> None:
         objects = self.objects
-        # The leader alone has executed commands, so they may not be deterministic. Only the user can tell.
+        # Refuse a silent switch from executing commands only on the leader to executing them on every node.
+        # So far they did not have to be deterministic, and only the user can tell whether they are.
         if (has_effects or objects.database.agreed) and self.may_be_refused(settings):
             why = (
                 f"{objects.program.plain_classes[0]} is a plain class, so every node would execute every command, and so far "

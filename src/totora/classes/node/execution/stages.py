@@ -21,9 +21,10 @@ from .appender import Basis
 
 RENEW_CALLS: Final = 16_384
 RENEW_BYTES: Final = 16 << 20
-"""After effects of this size, or `RENEW_CALLS` calls, the leader takes a new state once all are applied.
+"""The size of the changes after which the leader renews the private copy of the state on which it runs commands.
 
-That frees the memory that only the old state holds.
+The copy is also renewed after `RENEW_CALLS` calls, but in both cases only once all its changes are applied. That frees
+the memory that only the old copy holds.
 """
 
 Origin: TypeAlias = tuple[Basis, int]
@@ -57,7 +58,9 @@ class CatchingUp(Struct):
 
 
 class Ready(Struct):
-    """The stage between groups: all effects in the leader's state are in the log, or with the `Appender`.
+    """The stage in which the leader has a private copy of the state, and is between two groups of calls.
+
+    All changes to that copy are in the log already, or have been passed to the `Appender`.
 
     call_count: the number of calls that were chosen for this state.
     """

@@ -234,7 +234,7 @@ class Proof:
         self._check_class_variables(kind, other_bases)
         self._existing_names.update(fields_of(kind), *map(vars, bases))
         if (schema := inspect.getattr_static(kind, "__pydantic_core_schema__", None)) is not None:
-            # A validator of another class was wrapped by a pydantic plugin, which could run any code.
+            # Require pydantic's own validator class, because a plugin's wrapper around it could run any code.
             require(type(kind.__pydantic_validator__) is sys.modules["pydantic_core"].SchemaValidator)
             self.values.extend(values_in_schema(schema))
         if issubclass(kind, BaseException):
@@ -292,9 +292,9 @@ def _is_among(kind: object, kinds: tuple[type, ...]) -> bool:
 
 
 def _is_settled(value: object) -> bool:
-    """Whether a variable with this value is taken for a constant.
+    """Whether a variable with this value can be assumed to stay constant.
 
-    None or a container may get a client or a function later.
+    None and mutable containers cannot, because the program may later put a network client or a function there.
     """
     kind: type = type(value)
     # A tuple cannot change. But an empty one, like None, may be a placeholder for a later value.

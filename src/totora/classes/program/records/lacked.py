@@ -20,7 +20,10 @@ def _stored_types(database: Database) -> dict[Name, list[Schema]]:
 
 
 def lacked_data(database: Database, lacked: Sequence[str]) -> dict[Name, list[str]]:
-    """Map each stored name to what the release lacks of it: its object, the attribute itself, or some fields."""
+    """Find the stored data that this release of the program does not declare, by object and attribute.
+
+    Each list has the names from `lacked` that apply: the whole object, the attribute, or else fields of its records.
+    """
     found: dict[Name, list[str]] = {}
     for name, types in _stored_types(database).items():
         fields = {

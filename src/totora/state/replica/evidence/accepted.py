@@ -56,8 +56,9 @@ class AcceptedReplay:
             return None
         is_edited = self._program != stored.program
         has_other_results = view.index == stored.results_index and self._seen.results != stored.results
-        # Only the checksum of the last accepted state is stored. It is 0, which confirms nothing, if that state
-        # differed only in checksums that may also differ between correct replicas.
+        # Check whether the replay has reached the last state that the operator accepted; no earlier one is stored.
+        # A checksum of 0 cannot prove that. It means that the state differed from the log only in checksums that may
+        # also differ between correct replicas.
         has_other_state = view.index == stored.state_index and (
             view.checksum != stored.state or not view.checksum
         )

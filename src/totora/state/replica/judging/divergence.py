@@ -91,9 +91,10 @@ class Auditor:
         )
         self._acceptance = AcceptedReplay(context, audit, opened.start_index)
         self._accepted_index = self._acceptance.option_index
-        """The entry up to which `--accept-replay` accepts differences.
+        """The entry up to which `--accept-replay` lets re-executed commands have other outcomes than originally.
 
-        It is kept older than this start, or a setting that is too high would also hide differences in new commands.
+        Only entries from before this start are covered. Otherwise a setting that is too high would also hide
+        differences in new commands.
         """
         self.last_comparison: tuple[LogIndex, LogIndex] = 0, 0
         self.before_catalog_index: LogIndex = 0
@@ -111,7 +112,11 @@ class Auditor:
     # -- hooks for data on disk, which outlasts a restart (`stored.auditor`)
 
     def resume_refusal(self) -> bool:
-        """Return whether the data still has the wrongly re-executed commands for which the last start was refused."""
+        """Restore the previous start's finding that re-executed commands have left wrong data, if there is one.
+
+        Returns whether the data is known to be wrong. Only data on disk survives a restart, so this base class has
+        nothing to restore.
+        """
         return False
 
     def restored(self) -> None:
@@ -175,7 +180,7 @@ class Auditor:
 
     @property
     def is_busy(self) -> bool:
-        """Whether calls or a repair wait for the auditor, so that `tick` should run more often."""
+        """Whether the state is still being verified or a repair is pending, so that `tick` should run more often."""
         return self.is_verifying or self.repair.is_pending
 
     # -- what the node knows about its state
@@ -251,7 +256,7 @@ class Auditor:
         self._accepted_index = min(self._accepted_index, index - 1)
 
     def review_check(self) -> None:
-        """Begin a repair that is due, and let the calls continue if the replay needs no more evidence."""
+        """Begin a repair that is due, and resume waiting calls if the re-executed commands need no further check."""
         self.repair.review()
         self.replay.review_check()
 
@@ -268,7 +273,7 @@ class Auditor:
         self._contradict(index, mismatch)
 
     def _deadline(self, *, is_fatal: bool) -> int:
-        """Return the time until which calls wait for a member to supply its state."""
+        """Return the time until which calls wait for a copy of another member's state to replace this node's."""
         timeouts = 2 if is_fatal else 1
         return self._context.after_timeouts(timeouts if self._has_members else 0)
 
@@ -326,7 +331,10 @@ class Auditor:
         self._gate_calls()
 
     def _review_mismatch(self, mismatch: Contradicted) -> None:
-        """End the wait for a member's state if its deadline has passed. A subclass may move the deadline first."""
+        """Stop waiting for another member's state to replace this node's wrong one, if the deadline has passed.
+
+        A subclass may move the deadline first.
+        """
         self.replay.review_mismatch()
 
     # -- comparisons
@@ -359,10 +367,10 @@ class Auditor:
             self.contradicted(view.index, why, is_fatal=judged == "edited")
 
     def _precedes_catalog(self, finding: Finding) -> bool:
-        """Whether a finding concerns another program's checksums from before the state recorded its types.
+        """Whether a comparison used checksums that other code computed before the log recorded the stored types.
 
-        A difference there proves nothing. This program may have other initial values, which are replaced when the
-        leader copies its state to record the types for the first time.
+        A difference in those checksums proves nothing, because this program may just have other initial values. The
+        leader replaces such values with a copy of its own state when it first records the types.
         """
         is_before = 0 < finding.entry.point_index <= self.before_catalog_index
         return is_before and self.comparer.is_foreign(finding.entry) and not finding.view.is_replayed
@@ -375,7 +383,8 @@ class Auditor:
             if self._local.state.is_canonical:
                 view = replace(view, point_index=point_index)
             elif self._local.is_in_memory:
-                # For data on disk without canonical checksums, nothing was compared.
+                # Equal states of this machine may have different checksums.
+                # Data on disk was then not compared, so only a state in memory reports a comparison.
                 view = replace(view, point_index=point_index, snapshot_checksum=self.comparer.last_checksum)
         if self._accepted_index < view.index <= self._context.raft.commit_index:
             self.reports.add_view(view if self.may("count") else replace(view, is_replayed=True))
@@ -445,7 +454,8 @@ class Auditor:
     @property
     def is_changed(self) -> bool:
         if isinstance(self.replay.stage, OnTrial):
-            # Only a changed program gets a `SnapshotTrial`, and the bytes of its snapshots may differ in each process.
+            # The replayed state is being compared with another member's, which happens only if the program changed.
+            # The bytes of that program's snapshots may differ in each process.
             return True
         return self._provenance.is_changed(is_replay=self.comparer.is_replayed or self.replay.has_mismatch)
 
@@ -496,7 +506,8 @@ class Auditor:
         if self.audit.copied_from is None or self._local.has_catalog:
             return 0
         views = [view for view in self.reports.views.values() if view.index > self._provenance.copied_index]
-        # Without regular comparisons of the states, equal results must suffice.
+        # If the members regularly compare their whole states, only such a comparison confirms the copied state.
+        # Otherwise equal results of commands must suffice.
         if self.comparer.compares_regularly:
             views = [view for view in views if view.point_index]
         return max((view.index for view in views), default=0)
