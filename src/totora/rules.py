@@ -51,7 +51,7 @@ class Rule(IntEnum):
     TERM_BEGINS = 4
     """The built-in replicated objects are notified when a new leader begins its term."""
     CLAIMS = 4
-    """A worker that had to wait for a job of a `Queue` must claim the job."""
+    """If a `Queue` gives a job to a waiting worker, the delivery counts only once the worker confirms its receipt."""
     PAGES = 4
     """Jobs, holders of locks and sets can be read in pages."""
     LOCAL_FAILURES = 4
@@ -95,7 +95,7 @@ class Rule(IntEnum):
     WIDE_VALUES = 6
     """Snapshots and checkpoints can contain integers of more than 64 bits, and texts with lone surrogates."""
     UNSENT_RESULTS = 6
-    """If the result of a plain command cannot be copied or translated, the error says that the command took effect."""
+    """If a non-transactional command has run but its result cannot be sent, the error says that it took effect."""
 
     FAIR_TIMERS = 7
     """A timer that is set for the past takes its place behind those that are due."""
@@ -105,9 +105,9 @@ class Rule(IntEnum):
     Other jobs also overtake one that keeps returning, and a dead letter records its last error.
     """
     STORED_AS_WRITTEN = 7
-    """Rows, jobs, events and the arguments of timers are stored unchanged at each depth, or refused."""
+    """A row, job, event or timer argument is refused if storing it would change it, or any value nested in it."""
     OWN_VIEWS = 7
-    """A transaction keeps each value that it reads, and refuses the changes that its rows would lose."""
+    """Within a transaction, the same key always gives the same object, and changes that would be lost are refused."""
     QUERY_TIME = 7
     """A query that a transactional command calls can read the time of that command."""
     EFFECTS = 7

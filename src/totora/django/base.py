@@ -234,7 +234,8 @@ class DatabaseWrapper(base.DatabaseWrapper):
         super().set_rollback(rollback)
 
     def savepoint_rollback(self, sid: str) -> None:
-        self._accepted_loss = None  # A rollback that the program has asked for ends at this block.
+        # An earlier `set_rollback(True)` applies only to the inner `atomic` block that is rolled back here.
+        self._accepted_loss = None
         super().savepoint_rollback(sid)
 
     # -- migrations

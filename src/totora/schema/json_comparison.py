@@ -130,8 +130,8 @@ class _Members:
         # Search again without the fields that the member leaves out, because decoding may have computed other values
         # than their defaults.
         positions = self._candidates(member, frozenset(_left_out(self._place, member)))
-        # Each candidate is compared in full, because that search has also ignored those fields in nested records that
-        # do give them.
+        # The search ignored these fields in all nested records, even in those for which the user gave them.
+        # So it can find false matches, and each must be compared in full.
         for position in positions[:_SEARCHES_MAX]:
             with suppress(ValueError, Invalid):
                 require_same(self._place, member, self._written[position])

@@ -56,7 +56,8 @@ class Upgrade:
         self._is_last_program = is_last_program
         self._in_force = program_of(version)
         if not now.version:
-            # Without a state machine, an addition can be used at once. Compare those that both programs know.
+            # A log without a state machine has no active version, so declared additions can be used at once.
+            # Compare the types at the latest version that both programs declare.
             version = min(_latest_declared(former), _latest_declared(now))
         self._baseline = max(former.baseline, now.baseline)
         self._version = joined(version, self._baseline)
@@ -97,9 +98,10 @@ class Upgrade:
                 yield self._missing_object(name)
 
     def snapshot_conflicts(self) -> Iterator[Conflict]:
-        """Yield the changes that a snapshot does not allow, apart from those of attributes.
+        """Yield the changes of commands and value types that keep the new program from using a snapshot.
 
-        A later program may have written it, and handshakes compare the encodings of commands.
+        Attributes are not checked here. The snapshot may come from a later program. Commands with different encodings
+        are skipped, because nodes compare those when they connect.
         """
         for name, former in self._former.commands.items():
             now = self._now.commands.get(name)
@@ -137,7 +139,8 @@ class Upgrade:
         former = self._former.commands[name]
         now = self._now.commands[name]
         if 0 < former.removed <= self._now.baseline and not includes(self._version, now.since):
-            return  # The command was deleted, and a later version uses its name again, as happens with the leases.
+            # A later version may reuse the name of a deleted command, as happens with totora's lease commands.
+            return
         is_moved = joined(former.since, self._baseline) != joined(now.since, self._baseline)
         if is_moved and self._now.needs_marks:
             yield Conflict(
@@ -226,8 +229,8 @@ class Upgrade:
             # The command is not new: the former program had deleted it, and this program is a rollback to before that.
             return
         if command.is_builtin and library_of(command.since):
-            # A built-in command needs no declaration by the user. It comes with a feature level, which a restore may
-            # require of the data of an earlier release.
+            # A command that a newer totora has added needs no declaration by the user, because a feature level enables
+            # it. That level can be active even in the data of an earlier release, after a restore.
             return
         owner = name.rpartition(".")[0]
         had_owner = any(self._is_in_force(self._former, each) for each in _commands_of(self._former, owner))
@@ -265,7 +268,8 @@ class Upgrade:
         own = self._now.migrations
         skipped = history.skipped(own, self._now.version_range, self._in_force)
         lacked = history.lacked(own, self._now.version_range, self._in_force)
-        # An object that may be renamed is refused as missing, and must not be advised to run its migrations again.
+        # If an object seems to have been renamed, its old name is already reported as missing.
+        # Do not also report its migrations as new, because following that advice would run them again.
         missing = self._missing_objects()
         of_missing = {each.name for each in self._former.migrations if each.owner in missing}
         for each in skipped:
@@ -292,8 +296,8 @@ class Upgrade:
             "in force"
         )
         if owner not in self._former.objects:
-            # The advice is `Since`, because renumbering the migration would run it again on the other objects of its
-            # class.
+            # The object is new, so advise declaring that with `Since`.
+            # Giving the migration a higher number would run it again on the existing objects of the same class.
             return Conflict(
                 f"{problem}: write Since({self.next_version}, ...) around the new object",
                 (Missing("objects", owner, "Since"),),
@@ -340,7 +344,8 @@ class Upgrade:
             # Data of totora 0.2.0 does not list its objects, so none of them can be recognized as new.
             return []
         if any(known[name].migrations for name in self._missing_objects()):
-            return []  # The new object may be a missing one under another name.
+            # An object with migrations is missing. If it was renamed, the seemingly new migrations have already run.
+            return []
         due = (each for each in self._now.migrations if each.must_have_run(self._in_force))
         return [each for each in due if each.owner not in known]
 
@@ -355,19 +360,20 @@ class Upgrade:
                 yield self._unnamed_migration(name, version, is_only_one=version not in former.migrations)
 
     def _counted_under_baseline(self, name: str, former: ObjectTypes, now: ObjectTypes) -> Iterator[Conflict]:
-        """Yield a conflict if an object has gained migrations up to the `Baseline`, which only allows deleting them.
+        """Yield a conflict if an object has new migrations for versions up to the `Baseline`.
 
-        Release 0.6.0 did not check this. So only the program that it has started last, and no other, says what is
-        allowed.
+        A program may delete the migrations of those old versions, but not add any. Release 0.6.0 did not check this, so
+        the comparison is made only with the program that was started last on this data.
         """
-        # An earlier program may return with the migrations that a later one has deleted.
+        # Allow a rollback to an earlier program, which still has the migrations that the later one has deleted.
         is_earlier = self._now.baseline < self._former.baseline or self._now.version < self._former.version
         if is_earlier or not self._is_last_program:
             return
         last = min(self._baseline, self._in_force)
         stored = Counter(each for each in former.migrations if each <= last)
         own = Counter(each for each in now.migrations if each <= last)
-        # Only totals count, because the versions change if the `Baseline` has deleted the `Since` of the object.
+        # Compare only the numbers of migrations, not their versions.
+        # The versions change when the user deletes the object's `Since`, as a `Baseline` allows.
         if own.total() > stored.total():
             version = max(own - stored)
             found = self._unnamed_migration(name, version, is_only_one=version not in stored)
@@ -389,7 +395,7 @@ class Upgrade:
     def _values(
         self, name: str, stored: tuple[ValueType, ...], now: tuple[ValueType, ...]
     ) -> Iterator[Conflict]:
-        # A program that has used this data before may always return to it.
+        # A value type that this data has had before is always accepted, so that the program can be rolled back.
         if now and now[-1] not in stored:
             remedy = "go back to the former type, or copy the values to an object with another name"
             for found in self._value_differences(stored, now[-1]):
@@ -417,9 +423,9 @@ class Upgrade:
 
 
 def _leases_last(names: Iterable[str]) -> list[str]:
-    """Sort the commands of the leases to the end, so that the first message names an object of the user.
+    """Sort command names so that those of the built-in `leases` object come last.
 
-    totora adds the leases to a program by itself.
+    The first conflict then names an object of the user, and not one that totora has added to the program by itself.
     """
     return sorted(names, key=lambda name: name.startswith("leases."))
 
@@ -429,7 +435,10 @@ def _commands_of(catalog: Catalog, owner: str) -> dict[str, Command]:
 
 
 def _kind(catalog: Catalog, owner: str) -> set[str] | None:
-    """Return the commands that identify the class of a ready-made object in every release, or None for a user's."""
+    """Return the command names that identify the class of a built-in object, such as a `Dict`, in every release.
+
+    Returns None for an object of the user's own class.
+    """
     commands = _commands_of(catalog, owner)
     if commands and not any(each.is_builtin for each in commands.values()):
         return None

@@ -205,14 +205,16 @@ class HiddenFields:
             self.possible_copies.setdefault(field, set()).add(place)
 
     def _note_in_timer(self, part: Part, gone: Mapping[Part, str]) -> None:
-        """Report or refuse the values that a record loses in a timer, which cannot hold fields that the leader lacks.
+        """Check a record in the arguments of a timer, where it loses the fields that the leader's release lacks.
+
+        A loss of values is either reported or refused.
 
         gone: the records that no row has any more, each with the name of its former row.
         """
         if (source := self.read.get(id(part.value))) is None:
             self._note_created(part)
-            # A timer cannot hold the defaults that the caller sent for fields which the leader lacks. So a row that
-            # later gets this record would keep its former values in those fields, which is reported.
+            # The caller may have sent defaults to reset fields that the leader's release lacks, but a timer drops them.
+            # If the timer later stores this record, the row keeps its old values in those fields, so report that.
             sent = self._sent_defaults(part.label) if part.label in self._classes else ()
             self._note_copy((f"{part.label}.{name}" for name in sent), "a timer")
             return
@@ -223,7 +225,11 @@ class HiddenFields:
             raise _refusal(source, min(needed), "a timer")
 
     def _missing_in_new_records(self, part: Part) -> set[str]:
-        """Return the fields unknown to one release that are set in this record, but not in a new one of its class."""
+        """Return the fields whose values would be lost if a record that the command has created is a copy of `part`.
+
+        These are the fields that the leader or the caller does not declare, and that are set in `part`, but not in
+        every new record of its class.
+        """
         if part.label not in self._created:
             return set()
         return part.used.keys() - self._created[part.label]

@@ -106,7 +106,7 @@ class LeaderState:
         self.is_changing = False
 
     def settle(self) -> None:
-        """Forget the timers and keys of the executed commands. Call this once the applied state has them all."""
+        """Forget the timers and idempotency keys of the executed commands. Call this once all of those are applied."""
         self.timers.settle()
         self.keys.clear()
 
@@ -125,7 +125,7 @@ class LeaderState:
     def add_transaction(
         self, changes: list[Change], encoded: list[tuple[Draft, Encoded]], staged: dict[object, Any]
     ) -> None:
-        """`commit` a transaction, with the types of the timers that it sets."""
+        """Commit a transaction to this state, and also record the argument types of the timers that it sets."""
         if changes:
             changes = [*changes, *self.timers.types_for(changes)]
         self.commit(changes, encoded, staged)
@@ -156,8 +156,9 @@ class LeaderState:
             has_indexes = before.derived is not None
             if not (rows or draft.removed or has_taken_copy or has_indexes):
                 continue
-            # Only a log that has recorded the program's objects and types keeps a row's bytes after its `__post_init__`
-            # was edited. So only then can decoding alone change a row.
+            # Refuse the command if merely decoding a row has changed it, as an edited `__post_init__` can. That is
+            # possible only once the log records the program's types, because rows then keep their bytes after such an
+            # edit.
             if draft.store.codec.has_hooks and self.program.database.catalog is not None:
                 draft.require_read_as_stored(rows, before)
             if has_indexes:
@@ -172,7 +173,8 @@ class LeaderState:
         self.is_changing = True
         self.size_bytes += size_bytes
         if self._agreement is not None and self._agreement.pending:
-            self.changes += self._agreement.take_pending()  # A wider type precedes the values that need it.
+            # Changes of the stored types must come before the values that need them in the log.
+            self.changes += self._agreement.take_pending()
         self.changes += row_changes
         self.unchanged = unchanged
         self.keep(changes, changed, staged)
@@ -236,14 +238,17 @@ class LeaderState:
         self._hidden |= {(label, "") for labels in self._agreement.hidden.values() for label in labels}
 
     def take_types(self) -> list[TypeAgreed]:
-        """Return the changes of the log's types that are due even without a command. The caller must append them."""
+        """Return the pending updates of the types that the log records, which the caller must append.
+
+        Updates can be due without any command, such as the default of a new field once all members have that field.
+        """
         assert self._agreement is not None, "the types are checked"
         self._agreement.note_due_types()
         return self._agreement.take_pending()
 
     @property
     def is_deploying(self) -> bool:
-        """Whether a member is known to have other stored types."""
+        """Whether a deploy is in progress: another member is known to declare other stored types than this one."""
         return self._agreement is not None and self._agreement.do_members_agree() is False
 
     def imported(self, name: Name, values: list[bytes], *, is_set: bool) -> list[bytes]:
@@ -283,9 +288,10 @@ class LeaderState:
 
 
 class CheckedTransaction(Transaction):
-    """A transaction with the extra checks for a caller of another release, or for a leader that lacks stored fields.
+    """A transaction with extra checks, for when different releases of the program are in use.
 
-    It fails unless the caller can read its result, and it resets no field that one of them lacks.
+    It is used if the caller runs another release, or if the leader's release does not declare some stored fields. It
+    fails unless the caller can read its result, and it resets no field that the leader or the caller lacks.
     """
 
     def __init__(self, owner: Owner, state: LeaderState) -> None:
@@ -317,7 +323,10 @@ class CheckedTransaction(Transaction):
         self._sent = value
 
     def add(self, change: Change, effect: Any, values: tuple[Any, ...]) -> None:
-        """Add a change, and note the records in its timer, job or event now, before the command can modify them."""
+        """Add a change, such as a new timer, job or event, to the transaction.
+
+        The records in it are passed to `HiddenFields` at once, because the command may modify them afterwards.
+        """
         super().add(change, effect, values)
         if self._fields is None:
             return
@@ -339,7 +348,8 @@ class CheckedTransaction(Transaction):
         partial_types: list[TimerTyped] = []
         if self._fields is not None:
             self._fields.complete(encoded)
-            # Timers are exempt from this check, because no caller with another release could send a refused one again.
+            # Refuse new jobs whose records lack fields, unless a timer has called this command.
+            # A timer has no client that could send the refused call again from another release.
             if not leader.is_timer:
                 self._fields.require_complete_jobs()
             if leader.timers.records_types:
@@ -351,7 +361,7 @@ class CheckedTransaction(Transaction):
 
 
 def _counted(program: Program) -> Iterator[tuple[object, tuple[str, ...]]]:
-    """Yield each object whose counters a transaction may change through `staged`, with the names of those counters."""
+    """Yield each object with counters that a transaction may advance, such as job IDs, and their names."""
     yield program.timers, TIMER_COUNTERS
     for replica in program.listed.values():
         if isinstance(replica, Queue):

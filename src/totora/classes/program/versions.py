@@ -70,11 +70,11 @@ class Versions:
         return lifetime_of(replica).is_removed(self._group.version)
 
     def _is_logged(self, replica: Replicated) -> bool:
-        """Whether only changes of the leader may alter this object."""
+        """Whether this object may change only by applying what the leader has logged, and not by running code here."""
         return replica.__totora_transactional__ and self._program.database.catalog is not None
 
     def is_used(self, replica: Replicated) -> bool:
-        """Whether snapshots must contain this object before its version is in force."""
+        """Whether this object has data, so that snapshots must contain it even before its version is in force."""
         return is_used(replica) and not _has_only_skipped(replica, self._group.next_number)
 
     def use_version(self, version: int) -> None:
@@ -101,9 +101,9 @@ class Versions:
         require_finished_hooks("use_version", results)
 
     def _restrict(self, encoded: list[tuple[Draft, Encoded]], changes: list[Change]) -> None:
-        """Refuse writes with additions of a version that is not in force, except during a migration.
+        """Refuse writes that use a field or value from a version of the program that is not in force yet.
 
-        A migration may store the additions of all versions that come into force with its own.
+        Migrations are exempt: they may store what any version adds that comes into force together with their own.
         """
         if self.current_migration is None:
             self.previous.restrict(encoded, changes, self._in_force)
@@ -167,9 +167,9 @@ class Versions:
         require_finished_hooks("skip_numbers", results)
 
     def why_not_back(self, version: int, rules: int, *, runs_once: bool) -> str | None:
-        """Explain why the release of the version in force may be unable to read the state, now or later.
+        """Explain why a rollback to the program's active version may be unable to read the state, now or later.
 
-        Returns None if it can read the state.
+        Returns None if the release of that version can read the state.
         """
         program = program_of(version) or 1
         for each in self._later:
@@ -182,9 +182,9 @@ class Versions:
         )
 
     def needed_version(self) -> int:
-        """Return the version that the log must require for this state, or 0 if there is none.
+        """Return the version that the log must require of every node to handle this state, or 0 if any will do.
 
-        The state needs one if objects are in use that an older totora does not know, or whose commands have another
+        A minimum is needed if the state uses objects that an older totora does not know, or whose commands have another
         effect there.
         """
         versions = [version for version, is_needed in self._needs() if is_needed]
@@ -195,11 +195,11 @@ class Versions:
         return not all(includes(version, possible) for possible, _ in self._needs())
 
     def _needs(self) -> Iterator[tuple[int, bool]]:
-        """Yield each version that the state may come to need, and whether it needs it now.
+        """Yield each version that nodes may have to support for this state, and whether the state needs it already.
 
-        Yield a version also while it is not needed, because the leader watches the state only for those that it finds
-        here. That costs time after each write until the log requires the version. `Group.depend_on` has no such cost,
-        but a restore forgets it.
+        Versions that are not needed yet must be yielded too, because the leader watches the state only for those listed
+        here. Watching costs time after each write until the log requires the version. Reporting a need with
+        `Group.depend_on` has no such cost, but a restore forgets it.
         """
         program = self._program
         # Any command of a transactional class may have another effect at an earlier feature level.
@@ -252,7 +252,10 @@ def _prepare_migrated(replica: Replicated) -> None:
 
 
 def _has_only_skipped(replica: Replicated, next_number: int) -> bool:
-    """Whether this is a ready-made object whose only change is that its numbers have skipped to `next_number`."""
+    """Whether this built-in object is unused, except that a restore from a backup has advanced its counter.
+
+    A restore makes revisions, IDs and tokens continue at `next_number`, so that none is issued twice.
+    """
     name = getattr(type(replica), "__totora_number__", None)
     if name is None or getattr(replica, name) != next_number - 1:
         return False

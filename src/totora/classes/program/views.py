@@ -36,9 +36,10 @@ def apply_change(program: Program, change: CatalogChange) -> Steps[None]:
 
 
 def end_catalog(program: Program) -> Steps[None]:
-    """Stop using the log's list of objects and types, so that the objects hold the state again (`end_agreement`).
+    """Drop the log's list of objects and types, because every node will execute commands itself from now on.
 
-    Raises ConfigurationError if they lack a part of the state.
+    Only the data that this release's objects hold remains (`end_agreement`). Raises ConfigurationError if they do not
+    declare all stored data.
     """
     program.usability.require_held()
     yield from end_agreement(program.group)

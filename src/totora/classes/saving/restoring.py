@@ -72,7 +72,8 @@ def _read_parts(
         kind = type(objects[name])
         state = state_of(kind)
         if stored not in state.stored:
-            PART.decode(part)  # No decoder of an attribute would notice that this part is damaged.
+            # Decode the part only to detect damage, because it belongs to no attribute whose decoder would do so.
+            PART.decode(part)
         if stored == WRITER:
             writer = msgspec.msgpack.decode(value, type=int)
         elif (name, stored) in edits.headers.agreed and _restore_events(objects[name], stored, value):
@@ -80,7 +81,7 @@ def _read_parts(
         elif stored in state.stored:
             path = name, stored
             follow_conversion(objects[name], edits.version or 1)
-            # A marker precedes each part of a plain class that has cycles.
+            # `MARKER` precedes a part whose values have reference cycles, which `Builder` must rebuild.
             tree = trees if previous == MARKER else None
             decoded = state.stored[stored].restore(
                 objects[name], value, tree, is_first=path not in first_parts
@@ -89,7 +90,8 @@ def _read_parts(
         elif stored.startswith(PREFIX):
             corrections += decode_corrections(stored)
         elif stored not in state.removed and writer <= newest and has_data(value):
-            # If a later release had written the snapshot, this would be an attribute that it has added.
+            # The snapshot has data for an attribute that this program neither declares nor marks as removed.
+            # That is allowed only if a later release wrote the snapshot, because it may have added the attribute.
             in_force = edits.version or newest
             raise attribute_gone(kind.__name__, stored, max(in_force + 1, newest))
     if corrections or trees.unfilled:

@@ -195,8 +195,8 @@ class Capture:
     def saved_checksums(self) -> dict[str, int]:
         """The checksums for the footer of the snapshot.
 
-        Unlike `checksums`, they include values that only differ between replicas, because an edit of the program must
-        not change those either.
+        Unlike `checksums`, they also cover values that may differ between correct replicas, because an edited program
+        must restore those unchanged too.
         """
         return self._checksums_without(self._found.incomparable)
 
@@ -233,8 +233,8 @@ class Capture:
     def _each_part(self) -> Iterator[bytes | Fragment]:
         while self._parts:
             yield from self._parts.popleft()
-        # If a state has cycles or rejected records, and a restore would also change a value, fail the snapshot as
-        # earlier releases do. The node then keeps its log, which restores the state exactly.
+        # Fail if a restore would change a value, and the state also has reference cycles or records that their own code
+        # rejects. Earlier releases fail here too. The node then keeps its log, which restores the state exactly.
         if self._has_cycle_or_rejected and self.losses:
             raise SnapshotFailed(self.losses[0])
         if self._made_inspector is not None:
@@ -264,8 +264,8 @@ class Capture:
                     yield from self._capture_attribute(attribute, path, getattr(replica, attribute.name))
 
     def _capture_backlog(self, attribute: Attribute, path: Path, replica: Replicated) -> Iterator[None]:
-        # A small backlog is saved as an ordinary dictionary, to get the bytes of earlier releases. They save huge
-        # integers and lone surrogates only in so small a dictionary, and give it another header then.
+        # Save a small `Backlog` as an ordinary dictionary, so that its bytes match those of earlier releases.
+        # Those can save huge integers and lone surrogates only up to this size, and then write a different header.
         if len(items := getattr(replica, attribute.name)) <= PIECE_ITEMS:
             yield from self._capture_attribute(attribute, path, dict(items))
             return
@@ -389,8 +389,8 @@ class Capture:
             for bucket in buckets.frozen():
                 yield from self._capture_value(attribute, (*path, next(iter(bucket))), bucket)
         else:
-            # These values are scanned only after the last step, so their annotation must tell whether they have
-            # pydantic models.
+            # Earlier releases cannot restore pydantic models, so note whether this attribute has any.
+            # Its annotation must tell, because the values are scanned only later, while the parts are encoded.
             self._found.has_models |= any(is_model(each.kind) for each in attribute.layout.within())
             self._parts.append(self._each_bucket(attribute, path, buckets.frozen()))
 
@@ -413,9 +413,9 @@ class Capture:
 
 
 def _is_unreadable_in_copy(path: Path, store: Store) -> bool:
-    """Whether the single row of an attribute cannot be decoded, while the leader copies all rows into the log.
+    """Whether an attribute that is no table cannot be decoded, while the leader copies the state into the log.
 
-    That copy compares the replicas by their values. Such a row can only be compared by its bytes.
+    For that copy, replicas are compared by their decoded values. Such an attribute can only be compared by its bytes.
     """
     agreed = group.database.agreed.get(path) if (group := as_owner(store.replica).group) else None
     if agreed is None or agreed.required is None or store.table.is_table:

@@ -216,8 +216,8 @@ def _replace(parent: Any, key: Any, part: Part) -> None:
     if isinstance(parent, dict | list):
         parent[key] = part.value
     elif isinstance(parent, tuple):
-        # An item of a tuple cannot be replaced by a dictionary that reports deletions. So assume that any key was
-        # deleted.
+        # Deleted keys are detected by replacing a dictionary with one that records them.
+        # That is impossible inside a tuple, so assume that every key may have been deleted.
         part.delete()
     else:
         set_field(parent, key, part.value)

@@ -207,7 +207,10 @@ class Cluster:
         return "deleted migrations may lie" if first < min(self._baseline, last) else None
 
     def require_migrated(self, version: int) -> None:
-        """Refuse a line from this version of the program, with Failed, if its value may have missed a migration."""
+        """Check that a record which was exported under `version` of the program needs no migration to be imported.
+
+        Raises Failed if a migration may lie between that version and the active one, because an import runs none.
+        """
         if between := self.migration_since(version):
             raise Failed(
                 f"it is of version {version} of the program, and {between} between that and version {self.version}. "

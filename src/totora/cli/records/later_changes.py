@@ -147,10 +147,10 @@ class LaterChanges:
 
     @property
     def undone_version(self) -> int:
-        """The version of the program after the undone entries if only migrations among them wrote records, and
-        otherwise 0.
+        """The program version after the entries to undo, if only migrations among them wrote records, and otherwise 0.
 
-        The user then wants the unmigrated values back, so those count as values of this version.
+        A user who undoes a migration wants the unmigrated values back. So they count as values of this version, and are
+        not refused for having missed that migration.
         """
         return self._version_at_end if self._undone_writers == {MIGRATION} else 0
 
@@ -309,8 +309,8 @@ class LaterChanges:
             if isinstance(change, TableCleared | ValueStored | NameRemoved):
                 yield _Touched((change.owner, change.attribute), None, True)
             elif isinstance(change, TimerFired) and not change.is_executed:
-                # The entry does not say which command the timer has called. Of the ready-made objects with records, a
-                # timer can call only a counter, so all counters count as written.
+                # The entry does not say which command the timer has called, so assume that it has written every
+                # counter. Counters are the only built-in objects with records that a timer can call.
                 counters = (name for name, each in self._sources.items() if isinstance(each, CounterSource))
                 yield from (_Touched(name, NO_KEY, False) for name in counters)
             elif isinstance(change, RecordsImported | RecordsReturned) and not change.conflicts:
@@ -334,8 +334,8 @@ class LaterChanges:
         self.undos[id] = index
         _, names, records = decode_undo(whole)
         for each in records:
-            # Entries up to `at` are not read, so an undo of one of them counts as an ordinary write (`returns_to` is
-            # 0).
+            # If this undo takes back an entry from before the part of the log that is read, treat it as an ordinary
+            # write.
             returns_to = each.before_entry if each.before_entry > self.at else 0
             yield _Touched(names[each.source], each.key, each.is_deleted, returns_to)
 

@@ -107,7 +107,8 @@ async def serve(
                 servers.append(
                     HttpServer(handler, services.buffers, checks_buffers=not servers, on_refused=count)
                 )
-            else:  # The clients of a port for probes need no login, so they do not share the memory of the others.
+            else:
+                # A port with only metrics and health checks needs no login, so it does not share the API's buffers.
                 servers.append(HttpServer(handler, on_refused=count))
             await servers[-1].listen(*port.address, tls=port.tls)
         (bound_host, number), tls = servers[0].address, ports[0].tls

@@ -171,8 +171,8 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
             )
         self._machine: Final = None if machine is None else ServiceMachine(machine, entry_type)
         self._plugin: Final = plugin
-        # These parts of the plug-in are imported now, because a signal handler or a forked child may make the first
-        # call.
+        # Import the client code for replicated objects now instead of at the first call.
+        # That call may come from a signal handler or a forked child, where importing is unsafe.
         side = None if plugin is None else service_side(plugin)
         self._caller_side: Final = None if plugin is None else caller_side(plugin)
         self._replicas: Final = None if side is None else side.for_service(objects)
@@ -368,7 +368,7 @@ class Service(Generic[CommandT, ResultT, QueryT, AnswerT]):
         try:
             config, objects, ports = self._test or (self._configured(), self._combined(), None)
         except ConfigurationError:
-            # If another call has opened a client meanwhile, the error only means that the objects now belong to it.
+            # Ignore the error if a concurrent call has opened a client: it only says that this client uses the objects.
             if process not in self._opened:
                 raise
             return None

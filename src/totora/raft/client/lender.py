@@ -73,8 +73,9 @@ class Lender:
     def lend(self, is_open: Callable[[], bool] | None = None) -> None:
         """Let callers send their requests directly over the socket (a `Loan`), if nothing else needs the connection.
 
-        is_open: whether the command of an open transaction is pending. It needs no attention before the next step of
-            that transaction, and each message about it ends the loan.
+        is_open: tells whether a SQL transaction is open. The command that opened it is then still pending, but does not
+            prevent a loan: it needs no attention before the transaction's next request, and any message about it ends
+            the loan.
         """
         if not self._may_lend(is_open is not None and is_open()):
             return
@@ -126,7 +127,8 @@ class Lender:
         self._count_calls(self._requests.calls_before(turn), is_interrupted=request is not None)
         self._requests.resume(turn, loan.routine)
         if turn.position is None and self._requests.proposals.in_flight:
-            # The command of an open transaction is still pending. A flush restarts the timer that `lend` has stopped.
+            # The command that opened a SQL transaction still awaits its outcome.
+            # Flush to restart the sender's timer, which was stopped while callers used the socket directly.
             self._sender.flush_soon()
         if request is not None:
             self._adopt(request)

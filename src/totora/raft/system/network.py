@@ -127,8 +127,8 @@ class _Stream(asyncio.BufferedProtocol):
             if self._check is None:
                 names = certificate.get("subjectAltName", ())
                 self.peer_names = frozenset(value for kind, value in names if kind == "DNS")
-            # If certain common names are allowed for peers, the name identifies a peer, and must not log in a user of
-            # that name.
+            # A certificate's common name can log in the user of that name.
+            # That must not happen if common names are configured to identify the cluster's nodes.
             if self._check is None or not self._check.common_names:
                 self.peer_common_name = common_name(certificate)
             self._has_certificate = True

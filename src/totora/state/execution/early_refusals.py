@@ -1,8 +1,11 @@
 """`EarlyRefusals`: tells the sender of a waiting call that it is late, while there is still time to tell it.
 
-A late call gets its refusal from its entry, but that entry must wait for the commands before it. So the leader also reports
-the refusal outside the log. The report is a promise about this leader alone: it has never begun these calls, and never will.
-They stay in the queue, so their session has no gap. Only their sender knows whether another copy exists (`Proposals`).
+A call is late if it has been queued for too long to be answered before its timeout. Its refusal is a log entry, which
+must wait for the commands before it. So the leader also sends the refusal directly.
+
+That message promises only that this leader has never begun these calls, and never will. Only their sender knows whether
+it has sent another copy of them (`Proposals`). The calls stay in the queue, so that the sequence numbers of their
+session have no gap.
 """
 
 from __future__ import annotations
@@ -55,8 +58,8 @@ class EarlyRefusals:
         self._wakeups.cancel_timer()
 
     def _scan(self) -> None:
-        # Read the clock before `Work.begun`. A job that raises `begun` afterwards then sees a later time, so it cannot
-        # execute a call that is refused here.
+        # Read the clock before `Work.begun`, which counts the calls that have started.
+        # A call that starts afterwards sees a later time, and so cannot be executed if it is refused here.
         now = self._clock.now_ns()
         works = list(self._works())
         for work in works:

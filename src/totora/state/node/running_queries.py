@@ -1,12 +1,15 @@
 """`RunningQueries`: tells clients which of their queries this node is executing.
 
-A client waits for such a query until its timeout, and repeats it after the loss of this node only if it is routine.
-The statement of a connection has the node's time limit instead, and is repeated once.
+A client waits for a running query until its timeout. If this node is lost, a query of the user may have caused the
+crash, so the client repeats it only if it has often been answered quickly (`RoutineQueries`). A read of a SQL
+connection has the node's time limit instead, and is repeated once.
 
-Invariant: a query of the user is reported before it begins, unless its code is provably short. Afterwards would be too late
-for one that ends or blocks the process. A connection of the program cannot send at once, so the query waits until it has.
-A statement is repeated with or without a report. So its first attempt is reported only when its client misses the answer,
-or after it was queued.
+Invariant: the client is told before a query with the user's code begins, unless that code is provably short. Afterwards
+would be too late if the query ends or blocks the process. A network connection that the user's program supplies cannot
+send at once, so the query then waits until the message has left.
+
+A read of a SQL connection is repeated whether or not its start was reported. So its first attempt is reported only when
+the client finds the answer overdue, or after the read was queued.
 """
 
 from __future__ import annotations
@@ -34,10 +37,13 @@ Such a client sends its real timeout only if that is less than `EARLIER_ATTEMPT_
 """
 
 LOST_TURNS_MAX: Final = 2
-"""How often in a row a query may lose a free thread while its client is being told that it starts.
+"""How often in a row a query may have to queue again after its start was announced to the client.
 
-After that the client is not told that it is queued again, so it needs no new message and cannot starve. The limit is
-above 1, because one loss is usual, and clients do not repeat a query that has started on a node which then fails.
+That happens if another query takes the free thread while the announcement is being sent. At this limit the client is no
+longer told that the query is queued again. The query then needs no new announcement, and cannot starve.
+
+The limit is above 1, because losing the thread once is usual, and clients do not repeat a query that has started on a
+node which then fails.
 """
 
 _State: TypeAlias = Literal["waiting", "queued", "running"]
@@ -138,8 +144,8 @@ class ClientQuery:
         self._scheduler = scheduler
         self._is_safe, is_short = scheduler.judge(query)
         self._is_quiet = self.awaits_statement and not message.is_repeated
-        # The client is told of the start of a repeated query even if its code is short, because it may exhaust the
-        # memory.
+        # If the client is retrying this query, announce its start even if its code is short.
+        # Even a short query may crash a node by exhausting the memory.
         self._needs_report = not (self._is_safe or self._is_quiet) and (message.is_repeated or not is_short)
         self._reported: _State = "waiting"
         self._report_sent: asyncio.Future[None] | None = None
@@ -195,7 +201,7 @@ class ClientQuery:
         self.client.flush()
 
     def explain(self) -> None:
-        """Tell the client why it has no answer to this query, and perhaps to later requests."""
+        """Tell the client that this query is still running, and whether queries delay commands and later requests."""
         if self._scheduler.do_commands_wait:
             self._reported = "running"
             self._send_state(is_running=True, do_commands_wait=True)
@@ -222,8 +228,8 @@ class ClientQuery:
                 # Report that the query has run, or the client would conclude that this node cannot begin queries.
                 self._report("running")
         elif isinstance(answer, Unavailable) and self._scheduler.do_commands_wait:
-            # If a running query of the same client may have caused this refusal, report that query, so that the client
-            # does not leave this node because of it.
+            # This query may have failed only because another query of the same client is blocking the node's commands.
+            # Tell the client that its other query is running, so that it does not switch to another node.
             own = next((each for each in self._all.running if each.client is self.client), None)
             if own is not None:
                 own.explain()

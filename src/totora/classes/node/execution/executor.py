@@ -230,7 +230,7 @@ class Executor(Observer):
     def review(self) -> None:
         """Resume the executor if calls wait, or if schema changes must be appended.
 
-        Call this regularly, because a member may get the release of this node without any entry.
+        Call this regularly, because no log entry announces that another member now runs the same release as this node.
         """
         if not self._wakeups.is_soon and (self._order.size or self._poll_ranges()):
             self._context.guard(self._advance)
@@ -238,9 +238,9 @@ class Executor(Observer):
     def _timed_out(self, failure: Failure) -> None:
         """Fail the running call, which has reached the time limit and whose job is abandoned.
 
-        That job may have left a part of a command in the state. So the state is dropped, and the calls of the group
-        that are not appended are executed again on a new one. Only this call is not: `Job._begin` gives it the failure
-        as its outcome.
+        The command may have left partial changes in the leader's private copy of the state, so that copy is dropped.
+        The group's other calls that are not in the log yet run again on a new copy. The failed call does not run again:
+        `Job._begin` gives it the failure as its outcome.
         """
         for work in self._stage.group:
             position = len(work.items)
@@ -287,8 +287,8 @@ class Executor(Observer):
         if self._appender.appending is not None:
             self._advance_again(at_once=self._appender.can_step)
         elif running is not None:
-            # The calls that have ended before the slow one must not wait for it. The interval grows with the age of the
-            # job.
+            # Check again while a slow command runs, to append the calls that have finished before it.
+            # The interval grows with the time that the job has been running.
             self._wakeups.within(max(POLL_NS, min(running.age_ns, REPORT_NS)))
         elif self._waiting.calls:
             self._advance_again(at_once=has_begun)
@@ -307,7 +307,7 @@ class Executor(Observer):
         leader = self._raft.role
         if not isinstance(leader, Leader) or not (self._waiting.calls or self._poll_ranges()):
             return False
-        # Effects that were computed from a wrong state would spread it to all members.
+        # A leader whose state may be wrong must execute nothing, because all members would store the changes.
         is_state_wrong = self._context.gate.refusal is not None
         if leader.is_leaving or leader.upgrade is not None or is_state_wrong:
             self._refuse_all("transfer")  # The senders try again in a moment.
@@ -326,7 +326,8 @@ class Executor(Observer):
             if self._ranges.poll():
                 return self._begin_ranges(stage)
             if leader.uncommitted_bytes > UNCOMMITTED_BYTES_MAX:
-                # Wait for commits here, because the Raft core does not limit calls that are executed already.
+                # Execute no more calls until more of the log is committed.
+                # The limit is checked here, because the Raft core does not apply it to calls that are already executed.
                 return False
             stage = self._take_group(stage)
             if stage is None:
@@ -351,9 +352,10 @@ class Executor(Observer):
         return self._runner.running is None and self._order.is_turn_over(stage.group, is_short=stage.is_short)
 
     def _ends_turn_soon(self, stage: Executing) -> bool:
-        """Whether the running job is the last one in its client's time slice.
+        """Whether the current client's time slice will be over once the running commands have finished.
 
-        Appending a part of the proposal now would extend that time slice, perhaps again and again.
+        The caller then does not append the finished calls of the proposal separately, because that would extend the
+        time slice, perhaps again and again.
         """
         if self._runner.running is None or self.running_ns >= CONFIRMATION_NS:
             return False
@@ -369,7 +371,7 @@ class Executor(Observer):
             first.must_end = True
             return
         if stage.recorder.interrupted:
-            # The next command must wait until the interruption is committed, as in `Job._end_call`.
+            # A command was interrupted. No further one may run until that failure is committed, as in `Job._end_call`.
             stage.recorder.state.is_uncertain = True
         self._order.put_back(stage.take_first_client())
         if not stage.group:
@@ -421,7 +423,8 @@ class Executor(Observer):
             self._end_group(stage.finish())
         elif self._raft.log.summary.rules >= Rule.DIVIDED_PROPOSALS:
             is_turn_over = self._is_turn_over(stage)
-            # Dividing a proposal of short commands is not worth the extra message that its sender needs for the rest.
+            # Append the finished calls of a proposal ahead of its other calls.
+            # That costs the sender an extra message, so for short commands it is done only when their time slice ends.
             if is_turn_over or not (stage.is_short or self._ends_turn_soon(stage)):
                 self._waiting.divide(stage.group[0], self.running_ns, at_once=is_turn_over)
         if not self._waiting.parts:
@@ -468,8 +471,8 @@ class Executor(Observer):
             return None
         stage = self._stage
         if isinstance(stage, CatchingUp):
-            # Until the log requires the feature level for effects, a member could go back to a release that cannot
-            # apply them.
+            # Execute nothing until the log requires the feature level at which followers apply the leader's changes.
+            # Before that, a member could be downgraded to a release that cannot apply them.
             requires_effects = library_of(self._raft.log.summary.machine_version) >= Rule.EFFECTS
             if requires_effects and progress.applied_index >= stage.last_index:
                 stage = self._stage = stage.begin(self._new_recorder())
@@ -503,9 +506,9 @@ class Executor(Observer):
     # -- entries that belong to no call
 
     def _poll_ranges(self) -> bool:
-        """Whether `RangeWriter` has copied rows or schema changes to append now.
+        """Whether the leader must now append entries that belong to no call: copies of rows, or schema changes.
 
-        Its entries come only between groups of calls.
+        `RangeWriter` creates these entries. They never come in the middle of a group of calls.
         """
         if not isinstance(self._raft.role, Leader) or self._stage.group:
             return False
@@ -523,12 +526,14 @@ class Executor(Observer):
     # -- proposals that leave without an execution
 
     def _append_bypassing(self) -> None:
-        """Append the proposals that `Bypass` allows, and that have only waited for large effects or for their client's
-        calls.
+        """Append the queued proposals that need not wait for running commands, such as lease renewals (`Bypass`).
+
+        These were queued only because large effects were being appended, or their own client had earlier calls waiting.
         """
         allows = partial(self._bypass.allows, now=self._context.clock.now_ns())
         works = self._order.take_early(allows, self._stage.group)
-        for work in works:  # Mark all before appending any, so that `mark` sees the same log as `allows`.
+        # Flag all lease renewals before appending any, so that `mark` decides on the same log as `allows` did.
+        for work in works:
             self._bypass.mark(work)
         for work in works:
             self._leave_to_core(work)
@@ -541,8 +546,8 @@ class Executor(Observer):
 
     def _take_all(self) -> list[Proposed]:
         self._drop_state()
-        # If the appender has just passed its calls to the Raft core, nothing is cancelled, and the core responds to
-        # them.
+        # Include the executed calls only if their appending can still be cancelled.
+        # Once they have been passed to the Raft core, the core responds to them.
         cancelled = self._appender.cancel()
         return self._waiting.take_all(with_parts=bool(cancelled))
 

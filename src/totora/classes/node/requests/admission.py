@@ -1,10 +1,11 @@
 """`Admission`: converts or refuses the commands and queries of other releases (docs/design/schemas.md).
 
-The node that computes the result decides. That is the leader for commands that only it executes, and otherwise the
-client's node.
+The node that computes the result of a call decides whether it can serve the caller's release. That is the leader for
+commands that only it executes. For queries, and for commands that every node executes, it is the node to which the
+client is connected, which may tell the client to use another node.
 
-A command that every node executes is therefore passed on like a query. A session has no gaps, so an entry with the
-error takes the place of a refused command.
+A refused command is replaced by a log entry with the error, because the sequence numbers of a client's session must
+have no gaps.
 """
 
 from __future__ import annotations
@@ -97,7 +98,8 @@ class Admission:
         if leader_digest == caller.digest or not leader_checks_calls:
             return message
         names = frozenset(name_of(inner_call(call)) for call in _calls_in(message))
-        if not self._runs_once:  # Only the leader knows the latest value of a `Dict`.
+        # If all nodes execute commands, the leader checks only `Dict` calls, because it alone knows the latest values.
+        if not self._runs_once:
             names = frozenset(each for each in names if each.rpartition(".")[0] in self.puts.met)
         return replace(message, caller=self._only(caller, names).encoded) if names else message
 
@@ -176,7 +178,8 @@ class Admission:
             return query, respond
 
         def answered(answer: object) -> None:
-            # A node that lags may learn only during the query that a field of the caller is stored.
+            # The answer lacks fields that the caller expects, and the stored types have changed during the query.
+            # Check the query again, because a lagging node may only now have learned that such a field is stored.
             if convert.lacked and self._program.database.agreed is not agreed:
                 try:
                     understood()
@@ -189,9 +192,10 @@ class Admission:
     # -- commands and queries
 
     def _match_in_force(self, name: str, caller: Interface, node: Interface) -> CallMatch:
-        """Match the caller's types of a call with a node's, at the version in force.
+        """Compare the types that the caller's release and a node's release have for a command or query.
 
-        Raises Mismatch if the node cannot safely serve the call.
+        The comparison is made for the active version of the program. Raises Mismatch if the node cannot safely serve
+        the call.
         """
         version = program_of(self._raft.log.summary.machine_version) or 1
         match = self._match(name, caller, node, self._program.database.in_force(version))
@@ -200,9 +204,11 @@ class Admission:
         return match
 
     def _require_certain(self, match: CallMatch) -> None:
-        """Check that the types alone prove a command safe, whatever its values are. Raises Mismatch if they do not.
+        """Check that a command from another release is safe for all values, judging by its types alone.
 
-        The other nodes execute this command too, and know nothing of its caller.
+        This is needed if every node executes the command, because the other nodes do not know the caller's release.
+        Raises Mismatch if the caller might misread the result, or the command could reset a field that the caller
+        lacks.
         """
         if match.result is not None and (match.result.risks or match.result.moves):
             raise Mismatch(next(iter(match.result.risks), "each release encodes the result in another way"))

@@ -65,7 +65,7 @@ class _Swap(Struct, array_like=True):
 
 
 _CALLS: Final[dict[str, type[_Add | _Put | _Swap]]] = {"add": _Add, "put": _Put, "swap": _Swap}
-"""The first arguments of the calls that store a value. `Queue.put` has those of `add`."""
+"""The structs that decode the first arguments of each method that stores a value. `Queue.put` uses that of `add`."""
 
 _INVALID: Final = ValueError, TypeError, LookupError, RecursionError
 """The errors that decoding or comparing a caller's malformed value or type description can raise."""
@@ -123,7 +123,7 @@ class Puts:
             if each.kind not in ("any", "bytes", "int", "str")
             and isinstance(program.objects[name], Dictionary)
         ]
-        """The names of the `swap` calls whose expected value may be stored with other bytes."""
+        """The names of the compare-and-swap commands of each `Dict` whose equal values may have different bytes."""
         self._admitted: Final[dict[tuple[str, str], list[_Put | _Swap]]] = {}
         """The writes of the current proposal, by `Dict` name and key, until `_predict` has worked out their effect."""
         self._predicted: Final[dict[tuple[str, str], tuple[bytes | None, int | None]]] = {}
@@ -135,7 +135,7 @@ class Puts:
         """The prefixes with which the names of all calls of a `Dict`, `Set` or `Queue` begin."""
         self._catalog = _CatalogTypes()
         self._lacks_fields = False
-        """Whether another release that this node has met has a field in a `Dict`'s values that this release lacks."""
+        """Whether another known release of the program has a field in the values of a `Dict` that this one lacks."""
 
     def add_types(self, values: Mapping[str, Schema]) -> None:
         """Record the types of another release in `met`, because values may have been stored with them."""
@@ -146,10 +146,10 @@ class Puts:
                     types.append(values[name])
 
     def add_former_types(self, stored: Catalog) -> None:
-        """Record the previous release's types, if they have fields whose removal is not in force yet.
+        """Record the value types of the program's previous release, if they have fields whose removal is not in force.
 
-        That release may return until then, even if no member runs it now. A new host has never seen it, and
-        reconstructs its types from the declared removals.
+        Until it is, the program can be rolled back to that release, even if no member runs it now. A host that has
+        never run that release reconstructs its types from the declared removals.
         """
         for name in self.met.keys() & stored.objects.keys():
             former = (each.schema for each in reversed(stored.objects[name].values))
@@ -298,7 +298,8 @@ class Puts:
             with suppress(Unfit):
                 self._fit(owner, known, wider.schema, value)
                 if have_types := self._peers.have_same_types():
-                    program.too_narrow |= {name}  # The executor then logs the wider type.
+                    # Ask the executor to record a wider type in the log, which allows this value.
+                    program.too_narrow |= {name}
                 if have_types or self._releases.awaits_member(left_ns):
                     raise Unavailable(_NOT_LOGGED)
         raise InvalidRequest(
@@ -307,9 +308,9 @@ class Puts:
         )
 
     def _reads(self, owner: str, value: bytes) -> bool:
-        """Whether this release decodes all of a value.
+        """Whether this release can decode a value for the object named `owner` without losing any part of it.
 
-        A client may describe it in another way, such as `dict` for a record.
+        That can be so even if the client declares another type, such as `dict` instead of a record class.
         """
         return self._has_own_type(owner, value) and reads(own := msgpack.encode(self._own[owner]), own, value)
 
@@ -433,9 +434,10 @@ class Puts:
 
 
 def _is_expected(known: Schema, old: bytes, value: bytes | None) -> bool:
-    """Whether a caller with the type `known` reads the stored value as `old`.
+    """Whether the stored `value` equals the `old` that a compare-and-swap expects, if read with the caller's type.
 
-    `old` itself may have fields beyond `known`, because a client of 0.5.0 sends no type. Only equal bytes match then.
+    That type is `known`. A client of totora 0.5.0 sends no type, so `old` may have fields that `known` lacks. Only
+    equal bytes match then.
     """
     if value is None or value == old:
         return value == old

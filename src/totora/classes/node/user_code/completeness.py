@@ -42,9 +42,10 @@ from ...values.attributes import Declaration, state_of
 
 WATCHED_MAX: Final = 100_000
 COMPARED_MAX: Final = 5_000
-"""The maximum number of mutable values outside the state, which each checkpoint compares in one step.
+"""The maximum number of mutable values that are watched because the program keeps them outside its saved state.
 
-`WATCHED_MAX` also counts the immutable ones. Beyond either limit, a snapshot does not count as complete.
+Each checkpoint checks in one step that they are unchanged. `WATCHED_MAX` also counts the immutable values. Beyond
+either limit, a snapshot is not trusted to hold all of the program's data.
 """
 
 _CONSTANTS: Final = (NoneType, int, float, str, bytes, Enum, Decimal, Fraction, UUID, range, re.Pattern)

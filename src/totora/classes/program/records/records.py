@@ -290,9 +290,9 @@ class Records(Replicated):
     def prepare_undo(
         self, version: int, names: Sequence[Name], changes: Sequence[tuple[int, ReturnedRecord]]
     ) -> Steps[tuple[list[int], list[Callable[[], object]]]]:
-        """Check the undo of records of ready-made objects, without writing them.
+        """Check the records that `totora undo` restores in built-in objects, such as a `Dict`, without writing them.
 
-        Returns the positions of those that do not have their expected values, and a function for each record that
+        Returns the positions of the records that do not have their expected values, and for each record a function that
         writes it.
         """
         group_of(self).depend_on(Rule.UNDO)
@@ -316,9 +316,9 @@ class Records(Replicated):
         return dict(zip(used, self._find(tuple(names[number] for number in used)), strict=True))
 
     def _is_of_other_release(self, name: Name) -> bool:
-        """Whether this program has removed an attribute, or does not have it yet, as after going back.
+        """Whether an import names an attribute that this release has removed, or still lacks, as after a rollback.
 
-        It must still write the rest of the entry, like the members that have the attribute.
+        This node skips those records. It must still write the others, like the members that have the attribute.
         """
         replica = group_of(self).objects.get(name[0])
         return replica is not None and replica.__totora_transactional__ and name not in self._all()

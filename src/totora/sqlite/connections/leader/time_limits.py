@@ -51,8 +51,8 @@ class TimeLimits:
         self._paused_ns = self._now_ns()
 
     def end_pause(self) -> None:
-        # A transaction that loses the write lock in a long pause gets the whole time limit again for its repetition.
-        # One that has kept the lock must not fare worse, so its limit restarts too.
+        # Restart the transaction's time limit after its client was idle for long. Had it lost the write lock meanwhile,
+        # its retry would get the whole limit, and keeping the lock must not be worse.
         if self.is_in_long_pause:
             self._began_ns = self._now_ns()
         self._paused_ns = None
@@ -114,12 +114,14 @@ def slacks_of_calls(works: Iterable[Work], now_ns: int) -> Iterator[int]:
         for numbers, timeout_ns in work.timeouts(proposal.sequence + work.appended):
             call = work.calls[numbers[0] - proposal.sequence]
             if TRANSACT in work.names and name_of_call(call) == TRANSACT:
-                continue  # A transaction's real timeout is in its steps, and not in its command.
+                # Skip a command that opens a SQL transaction, whose real timeout comes with its statements.
+                continue
             if waited_ns < timeout_ns:
                 # A proposal without `is_divisible`, such as that of an old client, carries only the longest timeout of
                 # its client, so the time left for this call is unknown.
                 yield affordable_wait_ns(timeout_ns) - waited_ns if proposal.is_divisible else 0
-        # A client that has no room for another proposal may be holding calls back; see `Proposals._may_join`.
+        # A client at its limit of proposals in flight may have unsent calls, whose timeouts are unknown here.
+        # See `Proposals._may_join`.
         in_flight[work.client] += min(proposal.count, 2)
         if in_flight[work.client] + 1 >= PROPOSALS_IN_FLIGHT_MAX:
             yield 0
