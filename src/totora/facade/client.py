@@ -341,7 +341,10 @@ async def check_file_of(client: Client[Any], id: NodeId) -> str | None:
 
 
 def stay_at_node(client: Client[Any]) -> None:
-    """Keep the client from moving to the leader, for queries that leave a state on the node that answers them."""
+    """Keep the client connected to its node, instead of letting it switch to the leader.
+
+    This is for a series of queries that only one node can answer, such as those for the pages of an export.
+    """
     client._find_backend().stay_at_node()
 
 

@@ -396,9 +396,11 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         question: asyncio.Future[object],
         timeout_s: float,
     ) -> None:
-        """Send a command that was too new, if the answer to `question` shows that its version is now in force.
+        """Send a command that was held back because it needs a later version, if the cluster has that version by now.
 
-        Raises VersionTooNew otherwise. A version that is in force stays so.
+        Raises VersionTooNew otherwise. The check cannot become outdated, because the cluster's version never decreases.
+
+        question: the finished request for the cluster's version.
         """
         answer = question.result()
         if type(answer) is msgspec.Raw:
@@ -566,7 +568,7 @@ class MachineApi(LogApi[T], Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
 _NOT_READY: Final = (msgspec.Raw, TypedResult, RaftError)
 _NAMING_CLASSES: Final = frozenset((RecordedFailure, TypedResult))
-"""The types of outcomes that name the class which their decoding creates, whatever the command's annotation is."""
+"""The encoded outcomes that carry their own type, so the command's annotation does not tell what decoding creates."""
 _PLAIN: Final = frozenset((type(None), bool, int, float, str, bytes))
 
 

@@ -184,7 +184,10 @@ class Acquisition(Generic[H]):
         return result if is_claimed else None
 
     async def _undo(self, clock: Clock, sent: asyncio.Future[tuple[int, Any]]) -> None:
-        """End the lease that a request returns. If that fails, the lease expires."""
+        """Wait for the request `sent`, whose caller has failed or given up, and give back any lease that it has got.
+
+        If that fails, the lease expires by itself.
+        """
         lease, _ = await sent
         if lease:
             await self.keeper.give_back(clock, lease, self.ttl_ns, self.decline)

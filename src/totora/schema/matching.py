@@ -295,16 +295,19 @@ class Matching(Fitting):
         return found
 
     def _is_implied(self, own: Record, other: Record, field: Field, value: bytes | None) -> bool:
-        """Whether leaving out a field means this value, both by the writer's default and by that of stored rows."""
+        """Whether `value` equals the field's default, both in the writer's type and in the types of the stored rows.
+
+        Leaving out the field then loses nothing.
+        """
         stored = self._in_force.stored(field.name, own, other)
         return not value or all(has_default(each, value) for each in (field, *stored))
 
     def _may_ignore(self, own: Record, other: Record, field: Field, value: bytes | None) -> bool:
-        """Whether the reader, which lacks this field, may ignore the value that the writer gave it.
+        """Whether the reading release, which lacks this field, may ignore the value that the writing release gave it.
 
-        Only the default may be ignored. In a call, the field also needs `added=`, which promises that its default means
-        what the previous release does. That is not so if rows may have another value: the reader would keep it, where
-        the caller has replaced it.
+        Only the default may be ignored. In a call, the field must also be declared with `added=`, which promises that
+        its default stands for the behaviour of the previous release. Even that is not enough if stored rows may have
+        another value: the reader would keep that value, although the caller has reset it to the default.
         """
         if value is not None and not has_default(field, value):
             return False
@@ -321,7 +324,10 @@ def matching_of(writer: bytes, reader: bytes, purpose: Purpose) -> Matching:
 
 
 def reads(writer: bytes, reader: bytes, value: bytes) -> bool:
-    """Whether one encoded schema understands a timer or job that another one has written."""
+    """Whether a release with the schema `reader` can read a timer or job that was stored with the schema `writer`.
+
+    Both schemas are passed in their encoded form.
+    """
     try:
         matching_of(writer, reader, Purpose.STORED)(value)
     except (Mismatch, ValueError):
@@ -330,9 +336,10 @@ def reads(writer: bytes, reader: bytes, value: bytes) -> bool:
 
 
 def _would_compute(writer: Record, written: Field, read: Field) -> bool:
-    """Whether the reader would fill a missing field from a default factory, and so invent a value.
+    """Whether the reader would invent a value for a missing field, by calling a default factory such as `uuid4`.
 
-    The parameters of calls, and the defaults that the writer omits, have no such factories.
+    That cannot happen for a parameter of a call, or for a default that the writer omits from the encoding. Their
+    defaults are constants, even if the schema lists them as `COMPUTED`.
     """
     is_omitted = writer.omits_defaults and written.default == COMPUTED
     return read.default == COMPUTED and not (is_omitted or writer.is_call)

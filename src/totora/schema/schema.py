@@ -82,8 +82,9 @@ class Field(msgspec.Struct, frozen=True, array_like=True):
 
         written: the same field in the writer's type, or None if that has none.
 
-        A computed default cannot fill the gap, because each read would give another value. If the writer has one too,
-        it leaves out only a constant that cannot be encoded.
+        A `COMPUTED` default, such as `uuid4`, cannot fill the gap, because each read would give another value. The
+        exception is a field whose default is `COMPUTED` for the writer too. The writer omits such a field only if the
+        default is really a constant, which the schema could not encode.
         """
         is_computed = self.default == COMPUTED and (written is None or written.default != COMPUTED)
         return is_computed or not self.optional

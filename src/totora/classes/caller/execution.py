@@ -127,10 +127,12 @@ class Execution(Run):
 
 
 class HelperThreads:
-    """The threads that may work for a call of one object of a `Service`, while a node of this process executes it.
+    """Recognizes threads to which a command or query of a `Service` object may have handed work, as with a thread pool.
 
-    Python does not tell for whom the thread of a pool works. So all threads count, except for the main thread, the
-    event loop of the node, and totora's own ones. `timeout_s` is the default timeout of requests.
+    This applies while a node of this process executes the object's calls. Python does not tell for whom the thread of a
+    pool works. So all threads count, except for the main thread, the event loop of the node, and totora's own ones.
+
+    timeout_s: the default timeout of requests.
     """
 
     def __init__(self, replica: object, timeout_s: float, now_ns: Callable[[], int]) -> None:
@@ -147,10 +149,10 @@ class HelperThreads:
         return not (is_on_loop or is_own_thread() or threading.current_thread() is threading.main_thread())
 
     def before_query(self, name: str, timeout_s: float | None) -> None:
-        """Wait for the running command, whose changes the query would miss. Raises Unavailable if that does not end.
+        """Delay this thread's query until the running command has ended, because it would miss that command's changes.
 
-        It waits for half of the timeout, so that the error still reaches the caller of a command that waits for this
-        thread.
+        The command may itself be waiting for this thread. So this raises Unavailable after half of the timeout, early
+        enough for the error to reach the command's caller.
         """
         until_s = self._now_ns() / 1e9 + (timeout_s or self._timeout_s) / 2
         for call in _calls() if self.is_here() else ():

@@ -4,9 +4,9 @@
 
 Every group of objects has one. It is part of a snapshot only after its first use.
 
-The fingerprint of the arguments depends on some orders of sets and dictionaries, and cannot be corrected, because
-stored keys have it. So the caller adds a digest without these faults, and one without defaults, which no addition
-changes. A retry matches if any of them is known.
+A retry is recognized by up to three hashes of its arguments, of which one must match. The first, the fingerprint,
+sometimes depends on the order of sets and dictionaries. It cannot be corrected, because stored keys have it. The second
+depends on no order. The third also leaves out defaults, so it stays the same if a release adds a field.
 """
 
 from __future__ import annotations
@@ -122,9 +122,9 @@ class Keys(Replicated):
     def _encoded(
         self, outcome: object, call: bytes, rules: int, *, escapes: bool
     ) -> tuple[KeptOutcome, bytes]:
-        """Encode the outcome of a call in two forms: for its caller, and for `outcomes`.
+        """Encode the outcome of a call in two forms: to answer its caller, and to keep in `outcomes` for retries.
 
-        Without `escapes`, this fails for the same outcomes as in release 0.3.0.
+        escapes: whether to escape lone surrogates in errors. If False, encoding them fails, as in release 0.3.0.
         """
         is_keyed = rules >= Rule.KEYED_RESULTS
         results, digests = encode_with_digests(

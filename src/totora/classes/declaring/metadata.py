@@ -119,7 +119,7 @@ class Metadata:
         return self.group is not None or self.binding.portal is not None
 
     def __reduce__(self) -> tuple[Callable[..., Metadata], tuple[Any, ...]]:
-        """Copy and compare only these fields. A copy has no caller."""
+        """Limit copies and comparisons to the fields below, so that a copy is not bound to any node or client."""
         return _copy, (self.name, self.version, self.log_age_ns, self.lifetime.since)
 
 

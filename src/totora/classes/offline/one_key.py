@@ -93,8 +93,8 @@ def _joined(pieces: Iterable[UnreadPart]) -> Iterator[_Part]:
             yield part
             part = []
         elif piece.size_bytes <= PIECE_BYTES:
-            # No table has a continued chunk this small. Verify it, because a damaged continuation flag would hide the
-            # next part.
+            # This chunk is flagged as continued in the next one, but tables never split their data into such small
+            # chunks. Verify it, because a damaged flag would merge the next part of the snapshot into this one.
             piece.verify()
 
 

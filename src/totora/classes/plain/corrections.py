@@ -169,7 +169,8 @@ def correct(
         first = partial(_first_of_class, {})
         for path in paths:
             editor.edit(path, first)
-    # Set the links again, because a target may just have been replaced by an object shared with another attribute.
+    # Restore the cyclic references again.
+    # The loop above may have replaced the target of one by an object that is shared with another attribute.
     for link in links if shared else ():
         editor.link(link)
     for empty, members in unfilled.values():
@@ -177,9 +178,10 @@ def correct(
 
 
 def _first_of_class(firsts: dict[type, Any], value: Any, _: Layout) -> Any:
-    """Return the first value of this class that was passed, so that copies become one object again.
+    """Return the first value of the same class that `firsts` has seen, which may be `value` itself.
 
-    Copies with different annotations may have different classes, and then neither can replace the other.
+    Decoding makes several copies of a shared object, and this turns them into one object again. Copies with different
+    annotations may have different classes, and then neither can replace the other.
     """
     return firsts.setdefault(type(value), value)
 
@@ -219,7 +221,8 @@ class _Editor:
 
     def edit(self, path: Path, change: Callable[[Any, Layout], Any]) -> bool:
         """Replace the value at a path. Returns False if this program has no such path."""
-        # A TypeError means that the members of a set were decoded as lists. The writer has reported that as a loss.
+        # A TypeError means that a set cannot be rebuilt, because its members were decoded as unhashable lists.
+        # That loss was already reported when the snapshot was written.
         with suppress(LookupError, TypeError):
             replica = self._objects[path[0]]
             attribute = state_of(type(replica)).stored[path[1]]
@@ -292,9 +295,10 @@ def replaced(value: Any, key: Any, new: Any) -> Any:
 
 
 def applies(objects: Mapping[str, Replicated], correction: Correction) -> bool:
-    """Whether a restore must apply this correction, which it must unless it concerns an attribute stored as rows.
+    """Whether a restore must apply this correction, a snapshot's note about something that decoding alone loses.
 
-    Raises ConfigurationError if such rows would lose a shared object or a class that the correction restores.
+    The result is False if the program now stores the attribute as encoded rows, which cannot be corrected. Raises
+    ConfigurationError if those rows would thereby lose a shared object or the class of a value.
     """
     for path in (correction.path, correction.first) if isinstance(correction, Shared) else (correction.path,):
         attribute = state_of(type(objects[path[0]])).stored.get(path[1]) if path[0] in objects else None

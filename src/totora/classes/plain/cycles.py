@@ -102,7 +102,8 @@ class SpanningTree:
         self._copies: dict[int, tuple[Path, object]] = {}
         """The path and the copy of each object, by the `id` of the original.
 
-        This second reference raises the reference count, which makes the scan look up each copy.
+        This also keeps a second reference to each copy. The scan for shared objects needs that, because it looks up
+        only objects with more than one reference.
         """
         self._waiting = deque[tuple[Any, Variant, Path]]()
 
@@ -168,7 +169,8 @@ class SpanningTree:
     def _copy(self, value: Any) -> Any:
         kind = type(value)
         has_hook = hasattr(kind, "__post_init__") or hasattr(kind, "__attrs_post_init__")
-        if self._attribute.has_models and (has_hook or kind is set):  # `Builder` cannot create models.
+        # In a value with cycles, only `Builder` can restore such objects, and it cannot create pydantic models.
+        if self._attribute.has_models and (has_hook or kind is set):
             raise SnapshotFailed(
                 f"{self._attribute.label} has a cycle, pydantic models, and sets or a __post_init__: "
                 "refer to objects by keys"

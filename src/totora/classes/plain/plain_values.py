@@ -47,7 +47,7 @@ class PlainValues:
         is_prepared = type(value) is defaultdict and attribute.name in saved_of(replica).derived
         if is_prepared and value.default_factory not in FACTORIES.values():
             self._scan.check_defaults([value], path)
-            value = dict(value)  # `prepare()` supplies the factory again.
+            value = dict(value)  # The default factory need not be saved: `prepare()` sets it again.
         self._scan.unshared = unshared
         yield from self._scan.steps(value, attribute.layout, attribute.label, path)
         self._scan.originals, self._scan.unshared, self._tree = {}, None, None

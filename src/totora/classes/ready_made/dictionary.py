@@ -33,9 +33,10 @@ A reader that keeps up with the changes meets fewer new keys than this between t
 """
 
 PASSED_OVER: Final = 16
-"""Decides when a watcher that asks again gets a new revision, even without a matching change.
+"""Limits how far a watcher's revision may fall behind while only other keys change.
 
-That happens once more than 1/16 of the kept changes have passed, so that the watcher can continue at another node.
+If it is behind by more than 1/16 of the kept changes, its next request returns a newer revision without any change.
+That keeps its revision recent enough to continue at another node.
 """
 
 
@@ -152,8 +153,8 @@ class Dictionary(Replicated):
         if self._changes_bytes > CHANGES_BYTES_MAX or len(self.changes) > CHANGES_MAX:
             self._forget()
         else:
-            # Tell idle watches the current revision before the history is full. It is in the half that `_forget` will
-            # keep.
+            # The history of changes is nearly full, so advance the idle watches to the current revision.
+            # They can then still continue after `_forget` has dropped the older half of the history.
             self._idle.report_progress(self.revision, self.revision)
         self._plan_review()
 

@@ -72,7 +72,8 @@ class Leases(Replicated):
         for lease in self._deadlines.take_due(age_ns):
             unfinished += self._ended(lease)
             yield 1
-        # The hooks are checked last, so that an error leaves the same leases ended as at earlier feature levels.
+        # Raise the error for a `lease_ended` that returned a coroutine or generator only after all due leases have
+        # ended. The same leases then end as at earlier feature levels, which do not have this check.
         require_finished_hooks("lease_ended", unfinished)
 
     def next_deadline(self) -> int | None:

@@ -51,7 +51,13 @@ def _defaults(former: Schema, now: Schema) -> Iterator[tuple[Record, Field, _Def
 
 
 def absent_values(own: Schema, agreed: Schema, common: Schema | None) -> dict[FieldName, bytes]:
-    """Return the defaults that the log's types give to missing fields, where those of the program's `own` differ."""
+    """Return the value to assume for each missing field of a stored record, where the program's default differs.
+
+    A missing field means the default that the log first recorded for it, even if the program has changed that since.
+
+    own: the type in this program.
+    agreed, common: the types that the log has recorded; see `classes.store.changes.Agreed`.
+    """
     found: dict[tuple[Record, Field], bytes] = {}
     for former in filter(None, (agreed, common)):
         for record, field, default in _defaults(former, own):
@@ -66,9 +72,10 @@ def absent_values(own: Schema, agreed: Schema, common: Schema | None) -> dict[Fi
 
 
 def lost_first_default(own: Schema, agreed: Schema, common: Schema | None) -> str | None:
-    """Describe a field whose first default the program's type `own` cannot express, or return None.
+    """Describe a field whose original default does not fit the program's type `own`, or return None.
 
-    Only fields count that are in `common`, the last type that all members had, but not in the log's type `agreed`.
+    The original default matters because it is the field's value in all rows that lack the field. This checks only the
+    fields that are in `common`, the last type that all members had, but not in `agreed`, the type of the stored values.
     """
     if common is None:
         return None
@@ -84,7 +91,10 @@ def lost_first_default(own: Schema, agreed: Schema, common: Schema | None) -> st
 
 
 def with_first_defaults(own: Schema, agreed: Schema, common: Schema | None) -> Schema:
-    """Return the program's type `own` with the defaults that the log's types `agreed` and `common` give its fields."""
+    """Return the program's type `own`, with each default replaced by the one that the log first recorded.
+
+    agreed, common: the types that the log has recorded; see `classes.store.changes.Agreed`.
+    """
     absent, from_stored = absent_values(own, agreed, common), FromStored(own).rewrite
 
     def kept(record: Record, field: Field) -> Field:
@@ -162,11 +172,10 @@ class Reading(_Completion):
         return self._edits == other._edits
 
     def effect_on(self, attributes: Collection[str]) -> list[object]:
-        """Describe what this reading does to these fields of the outermost record.
+        """List the edits, such as filling in a default, that this object makes to these fields of a stored record.
 
-        The list is empty if it does nothing to them, and equal lists mean equal effects.
-
-        In a positional record, each edit may move the other fields.
+        Only the fields of the outermost record are listed. Equal lists mean equal effects, and an empty list means
+        none. If the record is encoded as an array, all its edits count, because each may move the other fields.
         """
         records = (
             self._schema.records[each] for each in members_of(self._schema.kind) if isinstance(each, int)

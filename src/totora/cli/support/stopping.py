@@ -48,8 +48,8 @@ def why_not_stop(id: NodeId, found: Statuses, commit_index: LogIndex) -> Explana
     answers = [each for voter in voters if isinstance(each := found.get(voter), NodeStatus)]
     if why := _why_last_original(id, answers):
         return why
-    # The user's command of `totora run` must work on the other hosts only as well as on this one. So a release that has
-    # failed everywhere can still be replaced.
+    # The application that `totora run` starts need not be healthier on the other hosts than on this one.
+    # Otherwise no node could be stopped to replace a release that has failed on all hosts.
     program_min = _program_of(own) if isinstance(own, NodeStatus) else _Program.DOWN
     able: dict[NodeId, NodeStatus] = {}
     reasons: list[str] = []

@@ -249,8 +249,9 @@ class Pending:
         if self._attempts == 1:
             self._admission.release(self._size_bytes)
         else:
-            # Keep the reservation until the response counts in the server's buffers. If a task delivers the response,
-            # that takes two iterations of the event loop.
+            # This request was repeated for a large result. Keep its memory reserved until the response counts towards
+            # the limit of the server's buffers.
+            # If a task delivers the response, that takes two iterations of the event loop.
             _call_after(3, partial(self._admission.release, self._size_bytes))
         if (deliver := self._deliver) is None:
             return

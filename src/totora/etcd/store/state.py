@@ -46,7 +46,10 @@ class StoreState(Protocol):
 
 
 class Component:
-    """An attribute of the store that follows from its state, or belongs to this process."""
+    """The base class of the store's helper objects, such as `Feed`, which are not part of its replicated state.
+
+    A helper's data either is derived from that state, or belongs only to this process.
+    """
 
     def __reduce__(self) -> tuple[type[object], tuple[()]]:
         """Pickle as an empty object, so that simulations neither copy nor compare a component."""

@@ -72,8 +72,9 @@ class Callers(Generic[T]):
     def takes_timed_call(self) -> bool:
         """Whether another call with the same timeout may still join this group, and share its deadline.
 
-        The deadline counts from the first call, and the program may have blocked since. And a group that wakes its callers
-        in several steps would be overtaken by the next one.
+        The group must be recent, because its deadline counts from its first call, and the program may have blocked
+        since. It must also have fewer than `WAKE_MAX` callers. A larger group is woken over several iterations of the
+        event loop, so the callers of the next group could get their results first.
         """
         return self.clock.now_ns() - self.opened_ns < SAME_DEADLINE_NS and len(self.receivers) < WAKE_MAX
 

@@ -34,7 +34,8 @@ class Owner:
     def has_ended(self, caller: Owner | None = None) -> bool:
         """Whether the thread that took the lease has ended, or the task that took it has failed or was cancelled.
 
-        A task that has returned has passed its result on, so it lasts as long as the owner for which it ran.
+        A task that returns normally may have passed the lease on as its result. So it counts as ended only when the
+        thread or task on whose behalf it ran has ended.
 
         caller: the owner that made the call which this task ran, as with `asyncio.wait_for` in Python 3.11.
         """

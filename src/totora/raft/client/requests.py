@@ -105,7 +105,10 @@ class Requests:
         return Turn(self._request_id + 1, self.proposals.position(now), self.commit_index, {})
 
     def calls_before(self, turn: Turn) -> int:
-        """Return how many requests callers have completed themselves since `next_turn`. Call this before `resume`."""
+        """Return how many requests were completed since `next_turn` by threads that have borrowed the client's socket.
+
+        Call this before `resume`, which takes over their request numbers.
+        """
         return turn.request_id - 1 - self._request_id
 
     def resume(self, turn: Turn, routine: RoutineQueries) -> None:

@@ -76,10 +76,10 @@ def change_requested(state: State, event: ChangeRequested) -> None:
 
 
 def _waits_for(state: State, pending: PendingChange, change: Change) -> bool:
-    """Whether the pending change brings the requested one into effect.
+    """Whether the membership change in progress also fulfils the requested one, so that the request can wait for it.
 
-    A caller who asks again after the first step lists the members of that step. So its request has another basis, and may name
-    other members.
+    The two need not be equal. A caller that retries after the first step builds its request from the intermediate
+    configuration. That request has another `Change.basis`, and may name other members.
     """
     if change == pending.change:
         return True

@@ -2,8 +2,9 @@
 
     begin: build the entry, and append no commands -> the node runs the migrations -> end: append it, or the failure
 
-The node compares the replicas before it begins. A new leader lets the commands wait for that too (`Leader.is_comparing`), and
-begins again afterwards, because the notes of the comparison have taken the index of the entry.
+The replicas are compared before the upgrade begins. A new leader holds commands back during that comparison too
+(`Leader.is_comparing`). It then builds the upgrade entry again, because the comparison has appended entries of its own
+at the planned index.
 
 If the leader alone runs the migrations, their effects come directly before the entry. Otherwise the entry directly follows the
 state on which they have succeeded, and has the time with which they ran. So they succeed on every replica (docs/design/rules.md).
@@ -83,8 +84,9 @@ def _append_effects(state: State, leader: Leader, prepared: Batch, event: Migrat
     batches: list[Batch] = []
     required = joined(summary.machine_version, library_version(Rule.EFFECTS))
     rules = max(summary.rules, prepared.rules)
-    # Earlier releases cannot read effects, so the log first requires the feature level for them. Only a successful
-    # migration gets here, so a failed one does not prevent a rollback of a held upgrade.
+    # Earlier releases cannot read the logged changes of a migration, so first append an empty entry that requires the
+    # feature level for them. This is done only after the migration has succeeded, so that a held upgrade whose
+    # migration fails can still be rolled back.
     if (required, rules) != (summary.machine_version, summary.rules):
         batches.append(_append_empty(state, leader, required, rules))
     batches += [append_piece(state, leader, piece) for piece in event.pieces]

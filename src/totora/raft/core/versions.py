@@ -47,18 +47,20 @@ def final_version(state: State) -> int:
 def awaits_first_version(state: State) -> bool:
     """Whether the cluster is new, and its leader has yet to run the migrations on the initial state.
 
-    Like every new cluster, it waits neither for members that have not connected, nor for the end of a hold.
+    Unlike a later upgrade, this step does not wait for members that have not connected, and ignores `Settings.hold`.
     """
     summary = state.log.summary
     return is_undecided(summary.machine_version) and not summary.last_user_index
 
 
 def versions_ahead(state: State) -> int:
-    """Return by how many versions of the program all members are ahead of the one in force, for the next batch.
+    """Return how many versions the program that all members run is ahead of the cluster's active version.
 
-    Only the conversion of a plain class to a transactional one needs this (docs/design/transactions.md#conversion), so
-    it is 0 at other times. Releases before 0.5.0 read any other number as a later feature level. That changes no entry
-    at level 6, but it would confuse their clients.
+    The next batch records this number. While a plain class is being converted to a transactional one, it tells replicas
+    whether a member may still have had the plain class (docs/design/transactions.md#conversion).
+
+    The number is 0 at all other times, because releases before 0.5.0 read any other number as a later feature level.
+    That changes no entry at level 6, but it would confuse their clients.
     """
     if not state.conversion_versions:
         return 0
@@ -69,10 +71,14 @@ def versions_ahead(state: State) -> int:
 
 
 def may_have_older_members(batch: Batch, version: int, latest_version: int) -> bool:
-    """Whether a member may have had an earlier version of the program than this one when the batch was appended.
+    """Whether a member may have run a program older than `version` when the batch was appended.
 
-    latest_version: the one at the end of the log. Release 0.4.0 did not record its members, but its conversions are complete
-        once their version is in force. Since then, no leader raises that version before it has passed all entries.
+    This matters if `version` converts a plain class to a transactional one, which may refuse what the plain one
+    accepts.
+
+    latest_version: the version at the end of the log. It decides for batches of release 0.4.0, which do not record the
+        members' versions: their conversion is complete once its version is in force. In later releases, no leader
+        raises that version before it has executed all entries.
     """
     if batch.rules < Rule.EFFECTS and version <= program_of(latest_version):
         return False
@@ -80,7 +86,7 @@ def may_have_older_members(batch: Batch, version: int, latest_version: int) -> b
 
 
 def converts(state: State, version: int) -> bool:
-    """Whether a plain class becomes transactional between the version in force and this one."""
+    """Whether the upgrade from the active version to `version` turns a plain class into a transactional one."""
     in_force = program_of(state.log.summary.machine_version)
     return any(in_force < each <= program_of(version) for each in state.conversion_versions)
 
@@ -161,9 +167,9 @@ def is_change_due(state: State) -> bool:
 
 
 def needed_version(state: State, machine_version: int) -> int:
-    """Return the version for the next entry if the state of the state machines needs `machine_version`.
+    """Return the version for the leader's next entry, raised to the `machine_version` that the current state needs.
 
-    The version includes `machine_version` only if all members know the feature level that it needs.
+    The version is raised only if all members support the feature level that is part of `machine_version`.
     """
     version = next_version(state)
     return joined(version, machine_version) if library_of(machine_version) <= next_rules(state) else version

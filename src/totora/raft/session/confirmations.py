@@ -48,7 +48,8 @@ class Confirmations:
         records = self._records
         del records[: max((at for at, each in enumerate(records) if each.index <= applied_index), default=0)]
         if len(records) >= CONFIRMATIONS_MAX:
-            # Drop a record from the middle, because the oldest are applied next, and the newest may still be answered.
+            # There are too many records, so drop the least useful one, from the middle.
+            # The state machine reaches the indexes of the oldest first, and the newest may still get their responses.
             del records[len(records) // 2]
         records.append(_Confirmation(request_id, now))
 

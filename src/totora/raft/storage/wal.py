@@ -647,8 +647,9 @@ class WriteAheadLog:
         if self._marked_index is None:
             self._mark()
         elif self._marked_index < self._commit_index:
-            # Only the commit index has risen since the last `MARK` record, which may have used up the space reserved
-            # for such a record. A full disk is ignored here, because no entry is lost without another one.
+            # The log already ends with a `MARK` record, but its commit index is outdated, so write a second one.
+            # The first may have used up the reserved space, in which case a new segment is needed.
+            # A full disk is ignored, because no entry is lost without the second record.
             with _ignore_shortage():
                 if self._room_bytes < 0:
                     self._rotate(0)

@@ -1,8 +1,9 @@
 """`Executors`: tracks which members can execute commands as the leader, and their engine (version of SQLite).
 
 A newer engine accepts statements that an older one cannot repeat, so a healthy voter with the oldest one leads.
-These transfers go only towards older engines. Whatever moves the leadership the other way makes the former leader
-unhealthy, and a newer member does not use its priority. So the leadership comes to rest.
+The leadership cannot move back and forth for ever, because this module transfers it only towards older engines.
+Whatever moves it to a newer engine also makes the former leader unhealthy, so it is not handed back. And a member with
+a newer engine than the leader's does not use its priority to take over.
 """
 
 from __future__ import annotations

@@ -219,9 +219,9 @@ class Calls:
         query.respond(answer)
 
     def awaits_report(self, query: Query, *, in_group: bool) -> bool:
-        """Return whether a query must wait until a message has told its client that it starts.
+        """Return whether a query must be postponed, because the notice to its client that it starts is still unsent.
 
-        If so, the query is set aside, and becomes ready again when that message is sent.
+        If so, the query is set aside, and returns to `ready` once that notice is sent.
         """
         if query.caller is None or not query.caller.awaits_report(self._reported, in_group=in_group):
             return False

@@ -25,7 +25,7 @@ class Caller(Protocol):
 
     @property
     def awaits_statement(self) -> bool:
-        """Whether the client's query is the SQL statement of a connection, for which it waits as long as that runs."""
+        """Whether the query is a statement of a SQL connection, whose client waits as long as the statement runs."""
         ...
 
     @property
@@ -80,7 +80,10 @@ class Query:
     waits_until_ns: int | None = field(default=None, compare=False)
 
     def begin_attempt(self) -> None:
-        """Extend the deadline to the whole timeout of the caller, because another node would be no faster."""
+        """Extend the query's deadline to the caller's whole timeout, now that the query is about to run.
+
+        Giving up earlier to try another node would not help, because the query would be no faster there.
+        """
         if self.waits_until_ns is None and self.caller is not None:
             self.waits_until_ns = self.deadline_ns
             self.deadline_ns = max(self.deadline_ns, self.caller.ends_ns)

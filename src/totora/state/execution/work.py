@@ -141,9 +141,10 @@ class Work:
         self.must_end = False
 
     def divide(self, stop: int, divided_ns: int) -> Part:
-        """Split off the calls before the position `stop` as a `Part`.
+        """Split off the calls before the position `stop` as a `Part`, which can be appended without the others.
 
-        They get the response to the proposal, so the rest has no sender until it is proposed again.
+        A proposal gets only one response, and this part uses it. So the remaining calls can be answered only after
+        their sender has proposed them again.
         """
         start = self.appended
         first = replace(self.rest, count=stop - start, body=join_payloads(self.calls[start:stop]))

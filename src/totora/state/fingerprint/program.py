@@ -42,7 +42,8 @@ def fingerprint_of(classes: Iterable[type]) -> int:
 def fingerprint_of_method(kind: type, name: str) -> int:
     """Return the fingerprint of one method, and of the methods, functions and constants that it names. Never 0.
 
-    It depends on the version of Python, so it only shows where two programs differ that are known to do so.
+    The result also changes with the version of Python, so a difference does not prove that the method was edited. Use
+    it only to locate a change between two programs that are already known to differ.
     """
     members = [vars(base) for base in kind.__mro__]
     waiting: list[object] = [each.get(name) for each in members]
@@ -106,7 +107,8 @@ class Walk:
             self.classes.append(kind)
             members = declared_members(kind) | (_model_members(kind) if is_model(kind) else {})
             if "_field_defaults" in members:
-                # The `__new__` of a named tuple has no source, so its defaults would count even if they are computed.
+                # Skip the generated `__new__` of a named tuple. It has no source, so its default values would enter the
+                # fingerprint, even those that differ between processes.
                 members.pop("__new__", None)
             self.variables += (factories := default_factories(kind))
             self._waiting += (*kind.__bases__, *members.values(), *factories)
@@ -158,7 +160,8 @@ class Walk:
             if self._is_of_user(module) and (source := self._source_of(module)):
                 self.facts.add(str(zlib.crc32(source)))
                 waiting |= imports_in(source, _locate(module).package) - self._module_names
-        # This fact keeps the fingerprint from being `LIBRARY_ONLY`, even if the user's module has no source.
+        # Record that the program has code of the user, even if the source of this module is not available.
+        # Otherwise it could get the fingerprint `LIBRARY_ONLY`, which stands for a program without such code.
         self.facts.add("user")
         return True
 
@@ -250,8 +253,9 @@ def globals_named(
 ) -> dict[str, object]:
     """Return the values of those of `names` that exist in the globals `scope` of a module.
 
-    A name that may be imported lazily is never followed, because its first use must make no difference, and because
-    completing the import would run code of the user. The source of its module counts, as for an import in a function.
+    A name that may come from a lazy import (Python 3.15) gets the value `_NOT_FOLLOWED`. The fingerprint must be the
+    same before and after its first use, and completing the import would run code of the user. The source of the
+    imported module enters the fingerprint instead, as for an import in a function.
     """
     lazy: Container[str] = frozenset[str]()
     if sys.version_info >= (3, 15):

@@ -10,7 +10,10 @@ from ...errors import ConfigurationError
 from .binding import Binding, Caller, Relay
 
 EXECUTING: Final[ContextVar[Any]] = ContextVar("totora_executing", default=None)
-"""The machine whose method is running in this context, or None. No other node repeats that code."""
+"""The state machine whose `@command` or `@query` method is running in this context, or None.
+
+Such a method runs on only one node, so it need not be deterministic.
+"""
 
 
 class MachineCalls:

@@ -28,7 +28,10 @@ HOOKS: Final = {
 """The methods of `totora.stored` that the node finds by their names, and their parameters."""
 
 OF_SQLITE: Final = ("__totora__", "__totora_target__")
-"""What a wrapper must pass on for a `SqliteMachine` with methods, beside its `SqliteHooks`."""
+"""The attributes that a wrapper, such as the simulator's, must copy from a `SqliteMachine` with methods.
+
+The wrapper must also pass on the machine's `SqliteHooks`.
+"""
 
 _SHARED: Final = ("apply", "query", "use_version")
 """The methods of a stored machine that machines in memory have too."""

@@ -36,8 +36,8 @@ class LocalStored(LocalMachine):
         # Declare the migration scripts, so that no version comes into force while the members have different ones.
         if scripts:
             self.declarations = Declarations.of(Fact(version, (each,)) for version, each in scripts.items())
-        # `MachineTime` runs on the event loop, so it must not call the machine. Each job for the thread carries the
-        # version instead.
+        # `MachineTime` gets no machine, because it would call it on the event loop instead of the machine's own thread.
+        # The machine learns the current version from each job that is sent to that thread.
         time = MachineTime(None)
         self.stored_state = StoredState(
             self.machine, self.data, self.codec, self.signature, time, self.program

@@ -62,7 +62,8 @@ class StoredLongCalls:
         if (call := self._call) is None:
             return None
         do_entries_wait = self._progress.applied_index < self._raft.commit_index
-        # These kinds of calls delay commands that are not in the log yet, which the commit index does not show.
+        # A trial of migrations, or a command that the leader executes before logging it, delays commands that are not
+        # in the log yet. The commit index does not show those, so such a call is always reported.
         is_ahead = call.activity.kind in ("stored trial", "command at the leader")
         return call.problem if do_entries_wait or is_ahead else None
 

@@ -144,7 +144,8 @@ class Supervisor:
     def note_stop(self, cause: BaseException | None) -> None:
         """Record why the node stops. Call this before any call is given up.
 
-        If the node lacks memory or disk space, the call that `attempts` has noted may be the cause.
+        If memory or storage has failed, the running call may be the cause, so the crash note (`attempts`) keeps naming
+        it.
         """
         self.stop_cause = cause
         if "attempts" in vars(self):
@@ -307,7 +308,8 @@ class SupervisedCall:
         if self._ran_ns is None or supervisor.was_paused(self._ran_ns):
             self._paused_ns += gap_ns - supervisor.tick_ns
         elif self._on_block is not None and not self.is_abandoned:
-            # Something else has blocked the event loop if the call ended early in the gap.
+            # Blame this call for the blocked event loop only if it ran for long enough since the last check.
+            # If it ended soon after that check, something else has blocked the loop.
             running_ns = (self._ended_ns or self._seen_ns) - before_ns
             if running_ns >= supervisor.block_ns:
                 self._on_block()

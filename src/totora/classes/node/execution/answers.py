@@ -46,7 +46,11 @@ class Answers:
         return known_outcomes(items) if appended_term == term else None
 
     def forget(self, applied_index: LogIndex) -> None:
-        """Drop the batches that are applied. Callers in this process and at other nodes never take theirs from here."""
+        """Drop the effects of the batches that are applied.
+
+        `take` removes only those of directly connected clients, and not those of callers in this process or at other
+        nodes.
+        """
         for index in list(self.batches):
             if index <= applied_index:
                 del self.batches[index]

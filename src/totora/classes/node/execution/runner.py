@@ -90,9 +90,10 @@ class Runner:
             self._run_in_thread(job)
 
     def _next_moment(self, leader: Leader, now: int) -> Moment:
-        """Build the `Moment` for the next commands, whose batch does not exist yet.
+        """Build the `Moment` from which the next commands get their time and random numbers.
 
-        It has the header of a stand-in batch, with their time and an index that is not above theirs.
+        A `Moment` needs a batch, but the leader executes commands before it appends them. So this makes up a batch
+        header with the current time and the next index of the log, which is not above their real index.
         """
         raft = self._context.raft.state
         summary = raft.log.summary

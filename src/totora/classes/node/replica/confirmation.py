@@ -45,8 +45,8 @@ class Confirmation:
         elif auditor.majority.agrees_with_majority(self._index):
             self._is_given = True
         elif now >= self._until_ns:
-            # Begin a comparison. If an earlier attempt has timed out, force a new comparison point, because the last
-            # entry of an idle cluster may be one that was skipped.
+            # Ask the members to compare their states. After a timeout, force a new comparison even if nothing has
+            # changed: the one at the last entry may have been skipped, and an idle cluster appends no further entry.
             if self._until_ns:
                 self._writer.request_new_point()
             self._until_ns = now + ATTEMPT_INTERVALS * self._checkpoints.interval_ns

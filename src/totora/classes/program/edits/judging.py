@@ -35,10 +35,9 @@ from .wording import describe, with_additions_as_reason
 class Outcome(enum.Enum):
     REFUSED = enum.auto()
     REFUSED_WITH_ADDITIONS = enum.auto()
-    """The release is refused only if it also adds something.
+    """The release lacks something that another release has added, and is refused only if it also adds something.
 
-    It lacks an addition of another release, which is normal after a rollback. Together with a new name, that may be an
-    undeclared rename.
+    The lack alone is normal after a rollback. But a missing name together with a new one may be an undeclared rename.
     """
 
 
@@ -103,7 +102,10 @@ def can_use(name: Name, agreed: Agreed, schema: Schema, version: int) -> bool:
 
 
 def conflicts_of_marks(logged: Catalog, release: Release) -> list[Conflict]:
-    """Find each `Removed` and `Since` that excludes a ready-made object in a version in which the log uses it."""
+    """Find the ready-made objects, such as queues, that the log uses although the release declares them absent.
+
+    That happens if `Removed` names too early a version, or `Since` too late a one.
+    """
     executed = [name for name, each in release.objects.items() if not each.__totora_transactional__]
     problems = chain(early_removals(logged, release, executed), late_marks(logged, release))
     return _described(problems, logged.version, release)

@@ -78,8 +78,9 @@ class TypeDiff:
     def reused_fields(self) -> Iterator[kinds.Problem]:
         """Find the fields that reuse the name of a removed field without being declared for a later version.
 
-        Only such a declaration shows that a caller who has removed the former field lacks the new one. All names are
-        checked, not just new fields: in an array, a former field may have got the removed name.
+        Without that declaration, the two fields could not be told apart for a caller whose release has removed the old
+        field and lacks the new one. All fields are checked, not just new ones, because in a record that is encoded as
+        an array, an existing field may have been given the removed name.
         """
         first = self._agreed.required or self._agreed.schema
         first_removals = {record.label: record.removed for record in first.records}
@@ -95,10 +96,11 @@ class TypeDiff:
             yield kinds.FieldMissing(self._attribute, loss)
 
     def added_fields(self) -> Iterator[kinds.Addition]:
-        # If an earlier leader had this type, its fields are no additions. They only wait until all members have them.
+        # If an earlier leader already ran with this type, its fields were accepted then, and do not count as new.
+        # The log's type only lacks them until all members have them.
         if not self._comparison.added or has_led(self._now, self._agreed):
             return
-        # Fields that all members have had are not new either.
+        # A field is new only if it is also missing from `common`, the last type that all members had.
         common = self._agreed.common or self._agreed.schema
         for path in self._comparison.added & SchemaComparison(common, self._now, Use.STATE).added:
             yield kinds.NameAdded(f"{self._attribute}.{path}")

@@ -71,9 +71,9 @@ class Unstorable(Exception):
 
 
 IS_CONVERTING: Final = ContextVar("is_converting", default=False)
-"""Whether a collection is being read for its encoding.
+"""Whether a collection inside a value is being converted to built-in types, so that it can be encoded.
 
-It may be a view of a table, which then raises TypeError, because a table cannot be inside a value.
+A view of a table raises TypeError while this is set, because a table cannot be stored inside another value.
 """
 
 

@@ -319,7 +319,10 @@ def _is_complete(reply: Reply) -> bool:
 
 
 def _was_refused(request: asyncio.Future[bytes]) -> bool:
-    """Whether the transaction had ended before this commit request arrived, which thus cannot have crashed a node."""
+    """Whether the reply to this commit request says that the transaction had already ended.
+
+    The commit was then never executed, so it cannot be the cause of a node's crash.
+    """
     if not request.done() or request.cancelled() or request.exception() is not None:
         return False
     reply = decode_reply(request.result())

@@ -20,7 +20,9 @@ from .comparing import NAMES_MAX
 
 
 class SkippedCheckpoint:
-    """Compares the replay with a checkpoint that the start has skipped. Create it before any entry is executed.
+    """Checks that re-executing the log gives the state in a checkpoint that this program could not restore.
+
+    Create it when the node starts, before any entry is executed.
 
     done: called once, with the index of the checkpoint and a description of the difference, or None if they agree.
     """
@@ -61,8 +63,8 @@ class SkippedCheckpoint:
         if recorded is None:
             self._end(f"the last checkpoint cannot be read: {error}")
         elif self._context.saver.is_busy or not self._is_needed:
-            # Wait instead of cancelling the saver's current job, which may be writing the copy to which a failed repair
-            # returns.
+            # Try again later instead of cancelling a save that is in progress.
+            # That save may be the copy of the state that the node needs to undo a failed repair.
             self._try_again(recorded)
         else:
             self._context.saver.start(SaveJob(None, partial(self._context.guard, self._compare, recorded)))
@@ -98,6 +100,7 @@ class SkippedCheckpoint:
 def _dropped(recorded: dict[str, int], mine: dict[str, int]) -> list[str]:
     """Return the first attributes and fields that have values in the checkpoint, and that this program lacks."""
     former = mine.former.values() if isinstance(mine, Checksums) else ()
-    # The checksum of events is named after their number, which a release may change.
+    # Skip the checksums of events, whose names contain the number of events in brackets.
+    # A release may change that number, so a missing name does not mean that data is lost.
     names = (name for name in recorded.keys() - set(chain(mine, *former)) if "[" not in name)
     return sorted(map(shown, names))[:NAMES_MAX]

@@ -37,10 +37,11 @@ class Verdict:
 
 
 def decide(id: NodeId, reports: _Reports, configuration: Configuration) -> Verdict | None:
-    """Return the verdict for node `id`, or None if nothing speaks against its state. `reports` includes its own.
+    """Compare the members' checksums, and return the verdict for node `id`, or None if nothing speaks against it.
 
-    Replays alone outvote nobody. A member has no vote after the checksum entry at which it was outvoted, so that a majority
-    always remains.
+    `reports` includes the node's own. Members that have re-executed old commands outvote nobody, unless a member with
+    the original results agrees with them. Once a member is outvoted at one entry, its checksums at later entries do not
+    count, so that a majority always remains.
     """
     voters = {
         member: {view.index: view for view in report.views}
@@ -72,9 +73,10 @@ def decide(id: NodeId, reports: _Reports, configuration: Configuration) -> Verdi
 
 
 def disputed_replays(reports: _Reports) -> LogIndex:
-    """Return an entry at which two members had different states, if all have data from an unconfirmed replay.
+    """Return an entry at which two members had different states, if no member is known to have the original data.
 
-    Only the last comparison of each pair counts. Returns 0 if there is no such entry.
+    That is the case if all have re-executed old commands, and nothing has confirmed the results. Only the last
+    comparison of each pair counts. Returns 0 if there is no such entry.
     """
     if not all(map(is_flagged, reports.values())):
         return 0
@@ -153,8 +155,8 @@ def choose_sources(
         if claim.cause == "unconfirmed":
             return True
         if claim.cause == "outvoted":
-            # At least two members with the same state have outvoted this node, so one of them suffices while the others
-            # are absent. But the members may have begun to differ since.
+            # At least two members with equal states have outvoted this node, so it may copy from one while the others
+            # are absent. But if the other members have begun to differ since, the source needs a majority on its side.
             is_undisputed = not any(peer in opponents or each.diverged for peer, each in others.items())
             has_majority = has_quorum(configuration, holders[source].__contains__)
             return is_undisputed or (has_majority and not reports[source].diverged)
@@ -197,8 +199,8 @@ def _holders(group: Set[NodeId], replays: Set[NodeId], reports: _Reports) -> set
         source = _source_of(member, reports)
         by_source.setdefault(source, source if source in group else member)
     holders = set(by_source.values())
-    # A member that has re-executed commands with a changed program counts only beside one that has their original
-    # effect. Members that are all changed may agree because of that change.
+    # Members that have re-executed commands with a changed program may agree only because of that change.
+    # So they count only if the group also has a member with the original results, and not all have changed.
     if holders - replays and not all(is_changed(reports[member]) for member in holders):
         return holders
     return {member for member in holders if member not in replays or not is_changed(reports[member])}
@@ -221,7 +223,8 @@ def confirms_copy(id: NodeId, index: LogIndex, reports: _Reports, configuration:
     states, source = _States(reports, index), _source_of(id, reports)
     group = states.group(id)
     if source in reports and states.have_compared(id, source) and states.agree(id, source) is None:
-        # Accept the copy. Even equal states of this machine have different snapshots, so no comparison will show more.
+        # The comparison of the copy with its source was inconclusive, because this state machine writes different
+        # snapshots even for equal states. No further comparison would show more, so accept the copy.
         return True
     has_other_holder = any(_source_of(peer, reports) != source for peer in group - states.replays)
     return has_other_holder or group >= {member.id for member in configuration.members}
@@ -263,8 +266,8 @@ class _States:
                 return True
             if not is_equal and mine.checksum != theirs.checksum:
                 return False
-        # If both members report a divergence, they count as different, because a restart keeps that flag but drops the
-        # results of the comparisons.
+        # No checksum decides it, perhaps because a restart has dropped the results of the comparisons.
+        # The report of a divergence survives a restart, so the two members count as different if both have one.
         return False if all(each.diverged for each in reports) else None
 
     def group(self, id: NodeId) -> set[NodeId]:
@@ -289,10 +292,11 @@ def halted_majority(reports: _Reports, configuration: Configuration) -> list[Nod
 
 
 def may_continue(halted: Collection[NodeId], reports: _Reports, configuration: Configuration) -> bool:
-    """Whether a majority that has stopped applying may go on with its rows, although no operator has named a source.
+    """Whether a majority that cannot reproduce the leader's result of an entry may continue with its own rows.
 
-    It may be wrong if a change explains its outcome, or if it has copied one state. But copies count if no member has passed
-    the record, because then there is no other state to choose.
+    This decides the case in which no operator has chosen a source. The answer is no if one of these members runs a
+    changed program or build, which may explain their result. Members that have copied their state from each other count
+    as one, unless no member has applied the entry, because then there is no other state to choose.
     """
     if any(is_changed(reports[peer]) for peer in halted):
         return False
@@ -364,5 +368,6 @@ def is_flagged(report: StateReport) -> bool:
 def _is_replay(report: StateReport) -> bool:
     if not report.is_trusted or is_flagged(report):
         return True
-    # For a state in memory, only the outcome of its last comparison shows an unconfirmed replay.
+    # A member whose state is in memory reports no `data`.
+    # So only its last comparison tells whether that state comes from an unconfirmed re-execution of old commands.
     return report.data is None and bool(report.views) and report.views[-1].is_replayed

@@ -85,6 +85,7 @@ def _needs_checkpoint(context: Context, *, has_user_classes: bool) -> bool:
     # SQLite.
     if not local.is_in_memory:
         return True
-    # After an upgrade, the snapshot and the log may need code that a release with a `Baseline` deletes.
+    # After an upgrade, a restore from the snapshot and the log may need old commands and migrations.
+    # A later release may have deleted that code (`Baseline`), so the backup includes the current state.
     is_upgraded = program_of(local.time.version) > 1
     return is_upgraded or (has_user_classes and summary.last_user_index > context.snapshot_index)
