@@ -193,8 +193,8 @@ class OwnIo:
 
     def lend_for_statements(self, is_open: Callable[[], bool]) -> None:
         if not uses_gevent():
-            # `call_soon` hands the client's socket to the caller after the flush that the last answer has scheduled,
-            # and before the caller that waits for that answer continues.
+            # The last answer has scheduled a flush of the client's socket, which must run before the socket is lent.
+            # With `call_soon`, the caller gets the socket after that flush, but before it continues with the answer.
             self._loop.call_soon(self._lender.lend, is_open)
 
     def _exchange(self, loan: Loan, request: OwnRequest, later: SimpleQueue[object]) -> object:
@@ -285,7 +285,8 @@ class OwnIo:
     def _check(self, when_ns: int) -> None:
         if when_ns != self._check_ns:
             return
-        # Reset the time before reading the request, so that a call that begins meanwhile schedules its own check.
+        # Mark that no check for a slow call is scheduled, before looking at the pending request.
+        # A call that another thread begins in between then schedules its own check, and is not missed.
         self._check_ns = FAR_NS
         loan = self._lender.loan
         if loan is not None and (request := loan.request) is not None:

@@ -135,10 +135,10 @@ class ObjectTypes(msgspec.Struct, frozen=True, omit_defaults=True):
         return not any(each.conflict or each.dropped or each.lost or each.rounded for each in comparisons)
 
     def after(self, former: ObjectTypes, *, is_logged: bool = False) -> ObjectTypes:
-        """Return the types to store for this object, with what must be remembered of those in the former program.
+        """Merge this object's types with those of the previous program that ran on the data, and return the result.
 
-        The first types of the attributes stay, because they describe snapshots of earlier releases of totora.
-        Later snapshots describe themselves.
+        Former value types are remembered, because values may have been stored with them. The attributes keep their
+        first types, which describe the snapshots of earlier releases of totora. Later snapshots contain their types.
         """
         current = [each.schema for each in self.values]
         values = [each for each in former.values if each.schema not in current] + list(self.values)
@@ -229,7 +229,9 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
         )
 
     def after(self, former: Catalog | None, version: int, *, is_logged: bool = False) -> Catalog:
-        """Return the schemas to store when this program takes over a former one's data, with what must be remembered.
+        """Return the catalog to store when this program starts on data that a former program has written.
+
+        The result has this program's schemas, and remembers the former value types, releases and migrations.
 
         version: the version in force.
         is_logged: the log has recorded the types with which the former program has stored values.

@@ -114,8 +114,8 @@ class MigrationDigests(msgspec.Struct, frozen=True, array_like=True):
 def digests_of(migrations: Sequence[Migration], baseline: int, bytes_max: int) -> MigrationDigests | None:
     """Summarize migrations for a handshake in as much detail as fits into `bytes_max`. Returns None if nothing fits."""
     later = [each for each in migrations if each.version > baseline]
-    # The migrations of removed objects are left out. Whether they count depends on the active version, and these
-    # checksums are sent without versions.
+    # The checksums in `kept` leave out the migrations of objects that the program removes.
+    # Whether those must have run depends on the active version, and `kept` has no versions that would show it.
     kept = [each for each in migrations if each.version <= baseline and not each.removed]
     kept.sort(key=lambda each: each.version, reverse=True)
     checksums = b"".join(each.checksum.to_bytes(_CHECKSUM_BYTES) for each in kept)
@@ -158,9 +158,10 @@ class MigrationHistory(msgspec.Struct, frozen=True):
     def completed(
         self, migrations: Iterable[Migration], release: VersionRange, in_force: int
     ) -> MigrationHistory:
-        """Return this history plus the migrations from before its beginning that an earlier release has brought back.
+        """Return this history, extended by a release's migrations that may have run before the history began.
 
-        Recording them lets the next release keep them.
+        An earlier release of the user's program may still have such migrations, as after a rollback. Once they are
+        recorded, the next release may keep them too.
         """
         return replace(self, migrations=(*self.migrations, *self.uncertain(migrations, release, in_force)))
 
@@ -183,9 +184,10 @@ class MigrationHistory(msgspec.Struct, frozen=True):
         return [each for each in self.migrations if each.version > after and each.must_have_run(in_force)]
 
     def _unknown_until(self, release: VersionRange) -> int:
-        """Return the version up to which this history cannot judge the migrations of a release, or 0.
+        """Return the version up to which it is unknown whether the migrations of this release have run, or 0.
 
-        A release from before this history may return with the migrations that the first `Baseline` has deleted.
+        The program that began this history may already have deleted its old migrations (`Baseline`), so they were never
+        recorded. An earlier release, as after a rollback, may still have them.
         """
         is_earlier = release.baseline < self.complete_after or release.latest < self.first_version
         has_gap = self.complete_after > 1
@@ -250,8 +252,8 @@ class MigrationHistory(msgspec.Struct, frozen=True):
             # The peer's first checksums combine all versions up to `first_version`. They cannot be compared yet,
             # because they may include pending migrations.
             return True
-        # The peer's checksums up to `first_version` are skipped if they may include migrations from before this history
-        # began.
+        # The record of executed migrations may be incomplete up to version `unknown_until`, so only later ones count.
+        # The peer has summed its checksums up to `first_version`, so those must then be skipped as a whole.
         after = max(unknown_until, digests.first_version) if unknown_until else digests.baseline
         theirs = sum(
             each.total

@@ -94,7 +94,8 @@ class EventLog(Declaration):
         _require_limit(history)
         self.event_type: Final = event_type
         self.limit: Final = history
-        # The attribute is a tuple, because within a record, pydantic models could not be in a union.
+        # The events and their `History` are stored as a tuple.
+        # Inside a record, the type of the events could not be a union with pydantic models.
         hint = GenericAlias(tuple, (GenericAlias(list, event_type), History))
         super().__init__(hint, ([], History()))
 
@@ -280,7 +281,8 @@ class EventLog(Declaration):
                     f"position {after:,} of {replica.__totora__.name}.{self.name} is not in the backup from which this "
                     "cluster was restored: read the current state and its position, and continue from there",
                 )
-            # A listener that has read the current position after a restore from a backup continues from here.
+            # After a restore from a backup, event positions jump from `before` to `first`.
+            # A listener that asks for the events after `first - 1` has missed none, so it is treated as at `before`.
             if after == first - 1:
                 after = before
         if after == history.last:

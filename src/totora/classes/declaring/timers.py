@@ -47,9 +47,10 @@ CALLS_BYTES_MAX: Final = 256 << 20
 """The limit for the total size of the encoded calls of all pending timers."""
 
 SLOWEST_PERCENT: Final = 90
-"""The speed of the time of commands while it is ahead of the clocks, in percent of the leader's monotonic clock.
+"""The lowest speed at which the time that commands see advances, in percent of the leader's monotonic clock.
 
-That is slower than UTC even if the monotonic clock is 10 % fast, so the clocks catch up.
+That time never decreases, so it can be ahead of the leader's wall clock. It then advances at this speed, which lets the
+wall clock catch up even if the monotonic clock is 10 % fast.
 """
 
 FORMER_SLOWEST_PERCENT: Final = 99
@@ -155,7 +156,7 @@ class Timers(Replicated):
         self._reserve(call)
         counters = staged(self, COUNTERS)
         if is_own and current() is None and library_of(moment.batch.machine_version) >= Rule.EFFECTS:
-            # The ID can be derived from the log index, because each entry sets at most one such timer.
+            # totora's own objects set at most one timer per log entry, so the ID can be derived from the log index.
             id = OWN_IDS + moment.batch.first_index + moment.own_timers
             moment.own_timers += 1
         else:

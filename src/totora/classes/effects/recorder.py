@@ -66,7 +66,7 @@ class Role(enum.Enum):
     CANCEL = enum.auto()
     """An operator's cancellation of timers, which every node executes.
 
-    Commands can read those timers, so the leader takes a new state afterwards.
+    The leader's working copy of the state still has those timers, so it is replaced before the next command.
     """
     JOB = enum.auto()
     """A `put` into a queue, which every node executes. The leader only counts the ID that the job takes."""
@@ -83,9 +83,10 @@ def roles_of(program: Program) -> dict[str, Role]:
 
 
 def may_run_commands(program: Program, batch: Batch) -> bool:
-    """Whether a batch without effects may run a command of the user.
+    """Whether applying this batch may make every node execute a command of the user.
 
-    A leader that executes commands alone appends no such batch.
+    Call this for a batch that has only calls, without their effects as recorded by the leader. A leader that executes
+    commands alone appends no batch for which this is true.
     """
     for call in batch.each_payload():
         try:
@@ -307,7 +308,8 @@ class Recorder:
             raise InvalidRequest(
                 "this call follows an import in the same request, and had no effect: send it when the import has ended"
             )
-        # A command of a queue that the log does not know yet goes to `_execute` too, where `_begin` refuses it.
+        # Other members may lack a queue that this release adds, until the log has recorded that queue.
+        # So its commands go to `_execute` too, where `_begin` refuses them.
         if role is Role.USER or self._name in self._undeclared:
             return self._execute(call)
         if role is Role.KEYED:
@@ -407,7 +409,8 @@ class Recorder:
         except _Undecodable as error:
             raise InvalidRequest(f"this is not a command of the objects: {error}") from None
         is_retry = once.key in state.keys or once.key in self._program.keys.keys
-        if is_retry:  # Each node finds the first outcome when it applies this change.
+        if is_retry:
+            # A retry is not executed. Each node looks up the original call's outcome when it applies `KeyUsed`.
             state.changes.append(KeyUsed(once.key, fingerprint, self._name, is_new=False))
             return Effects(state.changes)
 
@@ -446,7 +449,10 @@ class Recorder:
         return Effects(self.state.changes)
 
     def _choose_timer(self, id: int) -> _DueTimer | None:
-        """Choose the timer that the entry for the timer `id` runs. Returns None if it runs none."""
+        """Choose the timer to run for a request to fire the timer `id`. An earlier due timer takes precedence.
+
+        Returns None if no timer can run, for example because the timer `id` was cancelled or is not due.
+        """
         timers = self.state.timers
         pending = timers.pending(id)
         if pending is None:
@@ -513,7 +519,8 @@ class Recorder:
     def _execute_timer(self, id: int, due_ns: int, call: bytes, converted: bytes) -> None:
         stored = self._program.stored
         try:
-            # Crashes during one run of a repeating timer must not count against all later ones.
+            # Each run of a repeating timer gets its own ID here.
+            # Otherwise a run that has crashed the leader would count against all later runs.
             self._begin(self._name, id + due_ns if id >= REPEATING_IDS else id)
             if self._pauses.timed_out.get(id) == due_ns:
                 # Decoding this timer's arguments has timed out before. It would hang again, and block all commands.

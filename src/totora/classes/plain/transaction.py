@@ -84,8 +84,8 @@ class _PlainCommand(EveryNodeTransaction):
 
     def __init__(self, owner: Owner, rules: int) -> None:
         super().__init__(owner, True, rules)
-        # Values get the checks of earlier releases, because any further refusal would stop the node
-        # (`_stop_if_members_differ`).
+        # Written values get only the checks of earlier releases of totora.
+        # Refusing a value that a member with the plain class accepts would stop this node (`_stop_if_members_differ`).
         self.checks = Checks.FORMER
         self._refusal: Exception | None = None
 
@@ -165,9 +165,11 @@ class _PlainCommand(EveryNodeTransaction):
         return encoded
 
     def _stop_if_members_differ(self, refusal: Exception) -> None:
-        """Stop the node with LocalFailure if it has refused a write that a member with the plain class may accept.
+        """Stop the node with LocalFailure if it has refused a write that a member with an older program may accept.
 
-        Any outcome would be wrong then, and a majority of converted members would make that member discard the write.
+        That can happen during an upgrade that makes a plain class transactional. This node cannot store the write. It
+        must not let the command fail either, because a majority of upgraded members would then make the older member
+        discard the write.
         """
         used = (store.replica.__totora_converted__ for store in self.drafts)
         running = running_here()

@@ -43,8 +43,8 @@ def _differ_in_sets(objects: Mapping[str, Replicated], one: bytes, other: bytes,
         raise
     except Exception:  # A default factory or a hash function may raise anything.
         return False
-    # Decoding runs code of the user, which could hide a difference. So the bytes are counted too: another order of a
-    # set leaves their counts equal.
+    # Equal checksums of the decoded values are not enough, because the user's decoding code could hide a difference.
+    # So each byte value must also occur equally often in both parts, as it does if only the order of a set differs.
     is_compared = bool(first.all_checksums)
     return (
         is_compared

@@ -64,8 +64,9 @@ def usability_in(release: Release, parts: Iterator[bytes], batches: Iterable[Bat
     for name in database.agreed:
         database.create(name)
     if database.catalog is None:
-        # When the log first lists the program's objects, it uses the types from when the leader began to copy its rows
-        # into the log. That may precede the snapshot, so its headers are read.
+        # The snapshot has no catalog, which lists the program's objects and types, but a later entry may add one.
+        # That catalog uses the types from when the leader began to copy its rows into the log (`CopyBegun`).
+        # If that was before the snapshot, those types are in the snapshot's headers.
         headers = Headers()
         list(headers.read(islice(parts, _TYPE_PARTS), {}))
         if any(each.required for each in headers.agreed.values()):

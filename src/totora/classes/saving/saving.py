@@ -108,8 +108,8 @@ class Saving:
             taken.losses.extend(self._watched[name].losses())
         taken.prepend(*uncompared_parts(objects))
         newest = program_of(program.signature.version)
-        # Record the writer's later version, so that members with the version in force skip the attributes that they
-        # lack.
+        # This node's program is newer than the cluster's active version, so the snapshot names its version.
+        # A member with the older program then knows that it may skip the attributes that it lacks.
         if newest > in_force:
             taken.prepend(encode((next(iter(objects)), WRITER, newest)))
         if known:
@@ -155,7 +155,8 @@ class Saving:
         headers = edits.headers
         parts = headers.read(read_catalog(program.database, iter(parts)), self._objects)
         self._versions.previous.forget()
-        program.kept.show()  # This may add objects for the queues of other releases.
+        # This also adds the queues that the log lists, but that only other releases of the user's program declare.
+        program.kept.show()
         if program.database.catalog is None:
             self._restore_into_objects(parts, edits)
         else:
@@ -187,7 +188,8 @@ class Saving:
             if name in program.stored.commands:
                 continue
             if catalog is not None and (name in catalog.commands or program.timer_types.written(id, name)):
-                # The timer waits for a release that has its command.
+                # The log knows this timer's command, although this release of the user's program lacks it.
+                # That is no error: the timer waits for a release that has the command.
                 continue
             raise ConfigurationError(
                 f"the snapshot has a timer for {name}, and the program has no such command: keep the command until its "
@@ -220,9 +222,10 @@ class Saving:
 
 
 def _skip_again(objects: Iterable[Replicated], next_number: int, version: int) -> None:
-    """Let ready-made objects of a later version continue at `next_number`, as after the restore from a backup.
+    """Make the ready-made objects that a later program version adds give out IDs only from `next_number` on.
 
-    This must be repeated after each restore of a snapshot, because snapshots of this version leave those objects out.
+    A cluster that was restored from a backup must not reuse numbers such as job IDs. Snapshots of `version` leave these
+    objects out, so this must be repeated after each restore of a snapshot.
     """
     for replica in objects:
         if program_of(lifetime_of(replica).since) > version and hasattr(type(replica), "__totora_number__"):

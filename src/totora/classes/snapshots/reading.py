@@ -12,9 +12,10 @@ from ..values.attributes import BacklogAttribute, state_of
 
 
 def short_parts(objects: Mapping[str, Replicated], fragments: Iterable[Fragment]) -> Iterator[bytes]:
-    """Join fragments into parts for a restore, and split each large backlog into several parts.
+    """Join the fragments of a snapshot into the parts that a restore reads.
 
-    These depend only on the bytes of the backlog, not on the boundaries of the fragments.
+    A large `Backlog`, such as the jobs of a queue, is split into several parts, so that it is not held as a whole.
+    Where it is split depends only on its bytes, not on the boundaries of the fragments.
     """
     heads = tuple(
         head_of(name, attribute.stored)

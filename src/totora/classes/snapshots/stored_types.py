@@ -151,8 +151,9 @@ class _SnapshotCheck:
             self._edits.extended.add((name, adapter.attribute))
         adapter.is_agreed = (name, stored) in self._edits.headers.agreed
         if adapter.is_agreed:
-            # The leader wrote these values for all members, so the fields of a later version must not be discarded.
-            # Only members that execute a command themselves can have values that no other member needs.
+            # The leader replicated these values to all members, so fields from a newer program must not be discarded.
+            # Discarding is safe only if the snapshot's writer executed the commands itself, so that no other member
+            # needs those fields.
             adapter.is_later = False
             # The adapted value is discarded, because all members must keep the same bytes. The call only checks it.
             adapter.adapt(value)
@@ -211,7 +212,8 @@ def conflicts_in(
         if _is_gone(replica, stored, former):
             if name not in successors:
                 successors[name] = _successors(replica, former)
-            # The values are checked against the probable successor, so that one report has all declarations.
+            # The class lacks this stored attribute, so check its values against the one that it has probably become.
+            # The user then learns of all missing declarations in one report.
             attribute = successors[name].get(stored)
             if _loses_value(replica, stored, value, former, own):
                 found[gone_attribute(replica, stored, attribute, next_version)] = None
@@ -316,12 +318,12 @@ def _catalog_in(text: str) -> tuple[Catalog, int]:
 
 
 def _compatible_catalog(text: str, own: Catalog, *, may_add: bool = False) -> tuple[Catalog, int]:
-    """Return the schemas and the version of a snapshot.
+    """Decode the schemas and the version in a snapshot's header, and check them against this program (`own`).
 
-    Raises ConfigurationError if its commands or values conflict.
+    Raises ConfigurationError if the types of commands or values conflict.
 
-    may_add: the log after it may record the program's objects and types itself. The data directory and the handshakes
-        then decide about additions.
+    may_add: accept what this program has added since the snapshot, because later log entries may record it.
+        Such additions are checked against the data directory and in the handshakes instead.
     """
     former, version = _catalog_in(text)
     if may_add and any(Upgrade(former, own, version).snapshot_conflicts()):

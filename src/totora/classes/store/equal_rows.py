@@ -49,9 +49,10 @@ class EqualRows:
         self.extents[name] = extent
 
     def add_range(self, name: Name, start: bytes, stop: bytes) -> None:
-        """Note that a range of rows has the leader's bytes, if it begins the attribute or continues its equal part.
+        """Record that the rows from key `start` to `stop` now have the same bytes as on the leader.
 
-        Otherwise it does not count. A command that every node has executed may have invalidated the earlier ranges.
+        Only a gapless range from an attribute's first row is tracked, so a range after a gap is ignored. There can be a
+        gap because a command that every node executes invalidates the earlier ranges.
         """
         if not start or self.extents.get(name) == start:
             self.extend(name, stop)
@@ -61,9 +62,10 @@ class EqualRows:
         self.extents.pop(name, None)
 
     def end(self) -> None:
-        """Stop treating any rows as equal, because this node may encode some itself.
+        """Forget which rows have the same bytes on all replicas, because this node may now encode rows itself.
 
-        That concerns all attributes, because other nodes may write other ones than this node.
+        Two nodes can encode the same value differently. All attributes are forgotten, because other nodes may write
+        different attributes than this node.
         """
         self.end_count += 1
         if self.extents or self.is_untouched:

@@ -133,9 +133,12 @@ class Held:
         return bool(dropped)
 
     def _other_parts(self, dropped: set[int], garbage: dict[int, object]) -> list[object]:
-        """Return the outermost parts of the dropped values that are not known to be garbage.
+        """Return the mutable objects that the user's program may still refer to inside values that it has dropped.
 
-        garbage: these values, and the objects that only they refer to.
+        Only the outermost such objects are returned.
+
+        dropped: the `id` of each dropped value.
+        garbage: the dropped values, and the objects that only they refer to, by `id`.
         """
         seen = set(dropped)
         waiting = [garbage[key] for key in dropped]
@@ -167,7 +170,8 @@ class Scanned(Held):
         so it covers all values only if it finds some among the latest.
         """
         if len(noted := self.noted) > self._limit:
-            # Skip the last value, which the query's loop still refers to. The search is faster if it finds nothing.
+            # Keep only the values that the query still refers to.
+            # Its loop still has the last one, which is kept unchecked because a search that finds nothing is faster.
             noted[:-1] = self._referenced(noted[:-1])
             if len(noted) > UNCHECKED_MAX and self._drop_cycles(UNCHECKED_MAX):
                 self._drop_cycles(len(noted))

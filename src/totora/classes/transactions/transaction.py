@@ -201,7 +201,8 @@ class Transaction:
         self.is_running = True
         try:
             result = function(*values)
-            # The function may have caught the interruption, or never have used the state.
+            # An abandoned call must fail even if its function returns normally.
+            # The function may have caught CallInterrupted, or made no access to the state that would raise it.
             if call.is_expired:
                 raise CallInterrupted
         finally:
@@ -237,7 +238,10 @@ class Transaction:
         self.state.add_transaction(self.changes, encoded, self.staged)
 
     def commit_in_steps(self) -> Steps[None]:
-        """Encode and commit a migration. The leader's state takes any number of changes in one step."""
+        """Encode and commit the writes of a migration.
+
+        On the leader's state, one step suffices for any number of changes. A subclass may need more steps.
+        """
         self.commit(self.encoded())
         yield from ()
 

@@ -177,9 +177,9 @@ class LineFormat:
             _converted("value", partial(form.require_same, parse(text)["value"]), written)
         del written
         if self._is_set:
-            # The exported bytes of a set's member may match either of two digests. `digest` differs from that of the
-            # stored member if each decoding changes the value, and `unedited_digest` differs if its class has gained a
-            # field.
+            # Reuse the exported bytes of a set's member if they match the line's value, before or after decoding.
+            # Both digests are needed: `digest` does not match if each decoding changes the value,
+            # and `unedited_digest` does not match if the value's class has gained a field.
             digests = {digest, unedited_digest or digest}
             key = stored = self._member(data.get("encoded"), digests) or stored
         exported, is_from_here = self._stamp(data.get("exported"), key)

@@ -85,11 +85,12 @@ class Touches:
 
         An undo and all that it has taken back cancel each other.
         """
-        # One entry may clear a table and then write the key. The order by key treats that write as the later of the
-        # two.
+        # One log entry may clear a table and then write this key.
+        # `key DESC` returns that write before the clearing (`_ALL_KEYS`), so it counts as the later of the two.
         query = "SELECT * FROM touches WHERE source = ? AND key IN (?, ?) ORDER BY entry DESC, key DESC"
         limit: LogIndex | None = None
-        # A fetch of the whole table counts only if the record existed then, which the write before it shows.
+        # A scan of the whole table has read this record only if the record existed then.
+        # So scans wait in this list until the loop reaches the preceding write, and are dropped if that is a deletion.
         scans: list[Touch] = []
         for row in self._database.execute(query, (self._positions[source], key, _ALL_KEYS)):
             touch = Touch(*row[2:])

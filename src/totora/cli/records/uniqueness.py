@@ -133,9 +133,9 @@ class Uniqueness:
         )
 
     def _in_order(self) -> Iterator[list[int]]:
-        """Yield groups of the rows that want the unique values of other planned rows, by the numbers of their writes.
+        """Order the planned writes that need a unique value which another planned write must give up first.
 
-        Each group follows the ones whose values it needs.
+        Yields groups of write numbers. Each group comes after the groups that free the values which it needs.
         """
         needs: dict[int, list[int]] = {}
         for number, other in self._database.execute(

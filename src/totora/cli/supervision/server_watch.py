@@ -89,8 +89,8 @@ class ServerWatch:
         try:
             if self._restart_drain_s is None:
                 return await self._run(node)
-            # Listen for SIGURG before the command starts, so that no request for a restart is lost after the command
-            # has entered its directory.
+            # SIGURG requests a restart of the user's command, so listen for it before the command starts.
+            # Otherwise a request could be lost although the command has already entered its working directory.
             return await first_of(self._drain_on_request(watching, self._restart_drain_s), self._run(node))
         finally:
             watching.cancel()

@@ -64,9 +64,10 @@ def _unreachable(found: Statuses) -> list[str]:
 
 
 def _about(ids: list[NodeId], words: str, source: str = "") -> str:
-    """Put `source` and the nodes before a sentence that does not begin with the nodes.
+    """Prefix a message with `source` and the nodes that it is about, as in `node 1: ...`.
 
-    This only avoids a repetition, so the result is right for any wording.
+    A message that already begins with these nodes stays as it is. That only avoids a repetition, so the result is right
+    for any wording.
     """
     named = format_nodes(ids)
     return words if words.startswith(f"{named} ") else f"{source}{named}: {words}"
@@ -189,11 +190,11 @@ def _problems_of(status: NodeStatus, overruled: Mapping[NodeId, Reason]) -> Iter
 
 
 def _overruled(answered: list[NodeStatus], leader: NodeStatus | None) -> Iterator[tuple[NodeId, Reason]]:
-    """Yield each node with an empty log about which the statuses disagree, and the `Reason` code of the sentences about
-    it to leave out.
+    """Choose which of two contradictory status messages about a node with an empty log to hide.
 
-    An empty node says that it waits to be added, even if a cluster has it as a member.
-    After a restore, a node of the former cluster may still claim it, so the leader's members count.
+    Such a node says that it waits to be added, while its peers may report it as a member without data. The peers are
+    believed unless the leader does not list the node, because after a restore they may belong to the former cluster.
+    Yields the node's ID, and the `Reason` of the message to hide.
     """
     for id in (each.id for each in answered if each.member is None and not each.last_index):
         refusals = ((each, peer.refused) for each in answered for peer in each.peers if peer.id == id)

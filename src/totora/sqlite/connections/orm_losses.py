@@ -41,13 +41,15 @@ def _after_rollback(session: Session, _: SessionTransaction) -> None:
     losses = [info.pop(_LOSS) for info in _connection_infos.get(root, ()) if _LOSS in info]
     if not losses:
         return
-    # No event tells the end of a block from `rollback()`, so this replaces a private method, which a test watches.
+    # The transaction was aborted, so the user's `with session.begin():` must not end as if it had committed.
+    # No event of SQLAlchemy distinguishes the end of that block from `rollback()`.
+    # So this replaces a private method, which a test covers, to make the transaction look active.
     # The block then tries to commit, and SQLAlchemy raises the error of the flush as a PendingRollbackError.
     vars(root).update(_transaction_is_active=lambda: session.get_transaction() is root)
     if not isinstance(session.bind, Engine):
-        # The session may use a connection of the program, also through `binds` or `get_bind`. The aborted transaction
-        # can then only be logged, because the transaction of `engine.begin()` has neither such an event nor a method
-        # that could be replaced.
+        # The session may use a connection that the user has opened, also through `binds` or `get_bind`.
+        # A block of `engine.begin()` has no event or replaceable method with which its end could be made to fail.
+        # So the aborted transaction can only be logged.
         log_event(logging.ERROR, "session_lost_transaction", {"why": losses[0]})
 
 

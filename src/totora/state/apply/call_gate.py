@@ -122,7 +122,8 @@ class CallGate:
 
     def _remembered(self, index: LogIndex, count: int) -> Sequence[object] | RaftError:
         signature = self._local.signature
-        # With None, errors stay encoded. The errors of methods must not be recreated on the event loop.
+        # The exceptions that the user's methods have raised must not be decoded on the event loop.
+        # If `packages` is None, `find` returns them still encoded.
         packages = None if signature.has_calls else signature.packages
         found = self._local.state.kept.find(index, count, packages)
         return OutcomeUnknown(f"applied at {index}; its result is not kept") if found is None else found

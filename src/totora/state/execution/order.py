@@ -43,7 +43,10 @@ It exceeds `TURN_NS`, because such proposals are large, and each interruption co
 """
 
 RESEND_CALL_NS: Final = 2_000
-"""The leader serves a client this much longer for each call that it would have to send again if interrupted."""
+"""The time that each remaining call of a proposal adds to its client's time slice at the leader.
+
+When the slice ends, the client must send those calls again, so large proposals are interrupted less often.
+"""
 
 QUICK_TIMER_NS: Final = 100_000
 """Each timer that the leader has run adds this much to the time for which it runs timers before serving a client.
@@ -55,9 +58,10 @@ SILENT_NS: Final = 1_000_000_000
 """A client may be gone if the leader has spent this much time on its calls since its last proposal arrived."""
 
 UNCONFIRMED_PARTS_MAX: Final = 2
-"""The leader pauses a client after appending this many parts of its proposal without being sent the rest again.
+"""How many parts of a divided proposal the leader appends before it waits to hear from the client.
 
-A client leaves room in the session table for only so many batches.
+Each part is a batch of finished calls, which the client confirms by proposing the remaining calls again. A client
+leaves room in the session table for only this many unconfirmed batches.
 """
 
 CONFIRMATION_NS: Final = 250_000_000
@@ -94,20 +98,25 @@ class _Client:
 
     @property
     def must_pause(self) -> bool:
-        """Whether the rest of the client's first proposal must wait until the client proposes that again."""
+        """Whether the leader must wait for this client before it continues a partly appended proposal.
+
+        The client confirms the appended calls, and shows that it is alive, by proposing the remaining ones again.
+        """
         first = self.works[0]
         if self.works[-1].rest.session != first.rest.session:
-            return False  # The client has given up that session, and will ask for nothing in it.
+            # The client has opened a new session, so it will never send the old session's proposal again.
+            return False
         if self.silent_ns >= SILENT_NS:
             # When a live client gets the results of its first calls, it proposes the remaining calls again.
             return first.unconfirmed_parts > 0
         return first.unconfirmed_parts >= UNCONFIRMED_PARTS_MAX
 
     def awaits_confirmation(self, work: Work) -> bool:
-        """Whether the leader should stay with this client, which may be about to send the rest of `work` again.
+        """Whether to extend this client's time slice, because it may soon confirm the appended part of `work`.
 
-        Moving on would pause the client (`must_pause`). The leader would then be idle for two round trips as soon as it
-        has served the others.
+        A client confirms a part by proposing the remaining calls again. Ending the slice now would append another
+        unconfirmed part, and so pause the client (`must_pause`). After serving the others, the leader would then be
+        idle for two round trips.
         """
         would_pause = work.can_divide(len(work.items)) and work.unconfirmed_parts + 1 == UNCONFIRMED_PARTS_MAX
         return would_pause and self.served_ns - work.divided_ns < CONFIRMATION_NS
@@ -232,15 +241,19 @@ class CallOrder:
         while works and len(group) < self._group_max and not self._is_group_ended:
             proposal = works[0].rest
             if group and proposal.condition is not None:
-                return  # The proposal's condition is about the end of the log, which the group will move.
+                # A conditional append must come first in a group of proposals that are executed together.
+                # Its condition is about the end of the log, which the earlier proposals of the group would move.
+                return
             if not is_new(self._raft, proposal, next_sequences):
-                return  # The core would not simply append this proposal, and its response may depend on the group.
+                # The Raft core would refuse this proposal, or treat it as a retry.
+                # Its response may depend on the proposals already in `group`, so `take_next` takes it afterwards.
+                return
             group.append(works.popleft())
             self._is_group_ended = self._ends_group is not None and self._ends_group(group[-1])
             next_sequences[proposal.session] = proposal.sequence + proposal.count
 
     def take_next(self) -> Work | None:
-        """Take the next proposal alone, after `take_group` has left it out because the core would not simply append it.
+        """Take the next proposal, which `take_group` has left out because it is a retry or must be refused.
 
         Returns None if the next client has no proposals left, for example after `take_early`.
         """
@@ -300,17 +313,20 @@ class CallOrder:
         """Charge a client for the time that the leader has spent on its calls."""
         client = self._clients.get(id)
         if client is None:
-            return  # The client's last call was appended before the event loop learned of the end of the job.
+            # The client has already left the queue, so there is nobody to charge.
+            # Its last call was appended before the event loop learned that the execution had ended.
+            return
         client.turn_ns += duration_ns
         client.served_ns = now
-        # A proposal that has arrived during a call shows that the client has outlived that part of the call.
+        # `silent_ns` is the time spent on a client since its last sign of life.
+        # If a proposal arrived during this call, only the time after its arrival counts.
         client.silent_ns = min(client.silent_ns + duration_ns, now - client.heard_ns)
         self._share_ns += duration_ns // len(self._clients)
 
     def charge_all(self, id: int, duration_ns: int, now: int) -> None:
-        """Account for the time for which the leader has kept a transaction of this client open.
+        """Advance the fair queue's virtual time by the duration of this client's open transaction.
 
-        That changes nobody's place in the line, so writers keep their order.
+        Unlike with `charge`, the client does not fall behind the others in the queue, so writers keep their order.
         """
         self.charge(id, 0, now)
         self._share_ns += duration_ns

@@ -33,10 +33,11 @@ _ENCODE: Final = msgspec.msgpack.Encoder(enc_hook=as_text).encode
 
 
 class Checksums(dict[str, int]):
-    """Checksums by their names.
+    """The checksums of a state, by their names.
 
-    former: for each attribute with a recursive type, the checksums of release 0.3.0. That adds the values of a
-        repeated field to those of its first occurrence, so only their total is independent of the classes.
+    former: for each attribute with a recursive type, its checksums as totora 0.3.0 computes them, for comparisons with
+        that release. There, the values of a field that recurs count in the checksum of its first occurrence. So only
+        the sum of these checksums is independent of the classes.
     """
 
     def __init__(self, sums: Mapping[str, int], former: Mapping[str, Mapping[str, int]]) -> None:
@@ -53,7 +54,8 @@ def differing(
     """
     names = {name for name, checksum in mine.items() if theirs.get(key(name), checksum) != checksum}
     former = mine.former if isinstance(mine, Checksums) else {}
-    # A total covers the same values only if neither side has a field that the other lacks.
+    # For an attribute with a recursive type, release 0.3.0 can be compared only by the sum of its fields' checksums.
+    # The two sums cover the same values only if neither side has a field that the other lacks.
     if former and theirs.keys() <= set(map(key, chain(mine, *former.values()))):
         names.update(
             label

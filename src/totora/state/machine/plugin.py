@@ -18,17 +18,17 @@ class Plugin:
     """
 
     service: str
-    """The import path of a `facade.service.plugin.ServiceSide`."""
+    """The import path of the code that checks the objects of a `Service` (`facade.service.plugin.ServiceSide`)."""
     testing: str
-    """The import path of a `facade.service.plugin.TestingSide`."""
+    """The import path of the node code that `Service.testing` needs (`facade.service.plugin.TestingSide`)."""
     caller: str
-    """The import path of a `facade.plugin.CallerSide`."""
+    """The import path of the code with which a node or client calls the objects (`facade.plugin.CallerSide`)."""
     checking: str
-    """The import path of a `determinism.checking.CheckingSide`."""
+    """The import path of the code that inspects the objects for determinism (`determinism.checking.CheckingSide`)."""
     offline: str
-    """The import path of an `offline.plugin.OfflineSide`."""
+    """The import path of the code that `check_upgrade` needs for the objects (`offline.plugin.OfflineSide`)."""
     node: str
-    """The import path of a `state.node.plugin.NodeSide`."""
+    """The import path of the code with which a node runs the objects (`state.node.plugin.NodeSide`)."""
 
 
 RESTORE_MARKS: Final[list[str]] = []

@@ -95,7 +95,8 @@ class ValueThread(Protocol):
     def run_job(self, owner: str, id: int, decode: Callable[[], R], limit_ns: int) -> Awaitable[R]:
         """Decode a job of a queue in a thread, as `run` does for other values.
 
-        This waits for no thread of another job, because a job that is given back may count as delivered.
+        This never waits for the decoding of another job. After such a wait, the job might have to be returned to its
+        queue, which may count as one of its deliveries.
 
         limit_ns: the time limit, from the beginning of the decoding.
         """

@@ -74,7 +74,10 @@ class FullComparison:
         self._index: LogIndex = self._context.raft.log.last_index
         self.began_ns = self._context.clock.now_ns()
         self._results_index: LogIndex | None = None
-        """The entry by which the log has the digests of all results from before this comparison, or None until then."""
+        """The log index that a member must apply to have compared all command results from before this comparison.
+
+        This is None until the leader has logged the digests of those results.
+        """
         self._entries: list[LogIndex] = []
         """The indexes of the entries with the checksums that this node has computed since this comparison began."""
         self._point_ns = self._wait_ns = 0
@@ -173,7 +176,8 @@ class FullComparison:
             view.index in self._entries and not view.checksum for view in report.views
         ):
             return True
-        # If no member can encode its state, the new version may be the correction. Then the results must suffice.
+        # If neither this member nor the leader can encode its state for checksums, equal results must suffice.
+        # Otherwise that failure would block the upgrade that may correct it.
         has_failed = is_earlier or report.failed_mark_index > self._index
         return has_failed and self._auditor.comparer.failed_point_index > self._index
 

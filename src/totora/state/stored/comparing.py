@@ -89,7 +89,8 @@ class StoredComparer(Comparer):
     def _compare_results(self, index: LogIndex, entry: ChecksumEntry) -> None:
         history, digests = self._history, self._progress.digests
         last_index = entry.first_index + len(entry.digests) - 1
-        # Results are logged in their order, so those of the commands before the first compared one will never come.
+        # The log has the digests of results in the order of the commands.
+        # So re-executed commands before the first one compared here can never be verified by their results.
         if digests:
             history.hold_unchecked(min(max(entry.first_index, digests.first_index) - 1, last_index))
         else:  # This node has no results left to compare.
@@ -122,7 +123,10 @@ class StoredComparer(Comparer):
         self._history.mark_unconfirmed(index)
 
     def _may_have_fields(self, index: LogIndex) -> bool:
-        """Whether this result may be structured, so that a new field could explain its difference."""
+        """Whether the result of the command at `index` may be a record, and not a scalar or an error.
+
+        A record may differ from the logged result only because a new release has added a field to it.
+        """
         kept = self._local.state.kept.find(index, 1, None)
         if kept is None:
             return True
@@ -156,17 +160,21 @@ class StoredComparer(Comparer):
         """
         if content_code is None:
             return program == self._context.program or self._content_code == LIBRARY_ONLY
-        # An equal program is enough, because the fingerprint of the same method differs between versions of Python.
+        # The fingerprint of the same `content` method differs between versions of Python.
+        # So the methods also count as equal if the member runs the same program as this node.
         return content_code == self._content_code or (content_code != 0 and program == self._context.program)
 
     def _is_evidence(self, entry: ChecksumEntry, *, is_equal: bool) -> bool:
-        """Whether the leader's checksums in this entry say anything about this node's data.
+        """Whether the leader's checksums in this entry can confirm or contradict this node's data.
 
-        Another method `content` may explain any difference, and may omit everything. With one, only checksums that are
-        equal and cover some data count.
+        Checksums cover what the state machine's `content` method yields. If the leader has different code for that
+        method, equal data may give different checksums, or the method may yield nothing. Then checksums count only if
+        they are equal and cover some data.
         """
         content_code = checksum_named(entry.checksums, CONTENT_CODE)
-        if not self._has_content:  # Machines without `content` agree, so that their version can rise.
+        if not self._has_content:
+            # A state machine without a `content` method has no data to compare.
+            # Two such machines count as agreeing, because an upgrade waits for the members to agree.
             return is_equal and not content_code
         has_data = self.checksums.keys() != {NAMES}
         return self.has_same_method(entry.program, content_code) or (is_equal and has_data)

@@ -113,7 +113,10 @@ class RowAttribute(Attribute):
             yield from self._install(store, store.rows, reading)
 
     def write_out(self, store: Store) -> Steps[None]:
-        """Apply the store's `Reading` to all its rows for good, so that they decode to the same values without it."""
+        """Rewrite all rows with the default values that the store's `Reading` fills in for missing fields.
+
+        The rows then decode to the same values without the `Reading`, which is removed.
+        """
         if (reading := store.codec.reading) is not None:
             rows = store.rows.copy()
             for portion in portions(store.rows.items()):
@@ -166,7 +169,10 @@ class RowAttribute(Attribute):
         return super()._problem(hint, self._default if is_same else restored)
 
     def _decode(self, data: Any, tree: Builder | None) -> Any:
-        """Decode a stored value. Unlike in a plain class, no record here can be one that its own class rejects."""
+        """Decode a stored value with msgspec alone.
+
+        The base class has a fallback for records that their own class rejects, but rows cannot contain such records.
+        """
         return self._decode_typed(self._from_stored(bytes(data)) if self._from_stored.is_needed else data)
 
     def restore(self, replica: object, value: msgspec.Raw, tree: Builder | None, *, is_first: bool) -> None:

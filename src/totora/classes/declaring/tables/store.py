@@ -206,7 +206,8 @@ class Store:
         """Create the `Draft` that holds a transaction's reads and writes, at its first use of this attribute."""
         is_foreign = transaction.group is not self._metadata.group
         if is_foreign or transaction.group is None:
-            # The call has used a global name, which may stand for another object here (`names`).
+            # The user's code may have reached this object through a global variable.
+            # If the node or unit test has its own instance of the object, use the rows of that instance (`names`).
             here = object_here(self.replica)
             if here is not self.replica:
                 return stores_of(here)[self.name].draft()
@@ -218,7 +219,8 @@ class Store:
             self.before_use()
         if self.first_rows is None:
             self.settled()
-            # Only a call on a node ends the object's set-up. A constructor or a unit test may still be a part of it.
+            # The first call on a node fixes the object's initial rows.
+            # A call from a constructor or a unit test does not, because it may still be preparing those rows.
             if running_here() is not None:
                 self.end_set_up()
         rows = self.table.rows
@@ -326,7 +328,8 @@ class Store:
         """
         transaction = current()
         if transaction is not None and transaction.is_recorded and transaction.writes:
-            with suppress(TypeError):  # A table that is still a dictionary may be asked for any key.
+            # While its class is being converted from a plain one, a table allows keys of any type, like a `dict`.
+            with suppress(TypeError):
                 self.draft().miss(self.checked(key))
 
     def clear(self) -> None:

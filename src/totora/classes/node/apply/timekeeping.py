@@ -14,9 +14,9 @@ from ...transactions.running import RUNNING
 
 
 class ObjectsTime(MachineTime):
-    """Passes the time and the version to replicated objects.
+    """Passes the log's time and the active version to replicated objects.
 
-    They get the whole version, not only the program's part.
+    That version number includes totora's feature level, and not only the version of the user's program.
     """
 
     def __init__(self, machine: Any) -> None:

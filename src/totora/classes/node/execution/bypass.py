@@ -65,8 +65,8 @@ class Bypass:
         if self._program.database.catalog or has_applied_earlier_terms:
             new_objects = kept.undeclared
         else:
-            # An entry that is not applied yet may record the log's first list of objects, which may lack any queue of
-            # this release.
+            # A former leader's entry that is not applied yet may be the first to list the cluster's objects.
+            # That list may lack any queue of this release, so all of them count as new for now.
             new_objects = kept.own_parts
         return bool(new_objects) and any(name.rpartition(".")[0] in new_objects for name in work.names)
 

@@ -112,8 +112,8 @@ class LateWrites:
             is_writing = engine.awaits_leader or marks.sent_id > previous.sent_id
             if is_writing and marks.answered_id < earlier.sent_id:
                 return True
-            # A write can be late although the leader's small answer has arrived, because this node needs the entry
-            # itself to get a command's result. An append to a log without a state machine does not.
+            # The leader has confirmed this follower's write, but the entry is not committed here yet.
+            # With a state machine, the write is still late, because the follower needs the entry to get its result.
             if marks.commit_index < earlier.accepted_index and self._health.fitness().can_lag:
                 # Stop counting the write as late after half of `WINDOW_NS`, so that a single write cannot raise the
                 # alarm while this node catches up.

@@ -127,7 +127,11 @@ class Comparer:
         self.on_changed()
 
     def passed_restore(self) -> None:
-        """Note that the entries so far come from a backup. If none of them names its program, assume another one."""
+        """Note that the log entries applied so far were restored from a backup.
+
+        If their commands were executed again, and no entry says which program wrote them, assume that the user's
+        program has changed since.
+        """
         if self.is_replayed and not (self._has_seen_program or self.is_changed):
             self.is_changed = self._is_change_assumed = True
 
@@ -148,16 +152,18 @@ class Comparer:
         wrong, mine = self._progress.digests.compare(entry)
         if not differing_names(self._local.signature.result_types, entry.result_types):
             if index <= self._start_index:
-                # Drop the warning, because a release with these result types has already given it before this start.
+                # This entry shows that a release with the present result types ran before this node's start.
+                # That release has already warned that the types have changed, so the warning is dropped.
                 self.warning = None
             self._judge_results(index, entry, wrong, mine)
         elif 0 < wrong <= self._progress.replayed_index and not self._local.takes_snapshots:
             self._report_unconfirmed(index, wrong)
 
     def _report_unconfirmed(self, index: LogIndex, wrong: LogIndex) -> None:
-        """Warn that replayed results could not be compared, because their type has changed.
+        """Warn that re-executed commands could not be verified, because the type of their results has changed.
 
-        The new type may explain another result, so that is no difference. But it shows no agreement either.
+        Their results differ from those in the log. The new type alone may cause that, so it proves neither that the
+        state has diverged, nor that it is right.
         """
         if self.warning is None and index > self._context.settings.accept_replay:
             self.warning = (
@@ -168,8 +174,9 @@ class Comparer:
 
     def _judge_results(self, index: LogIndex, entry: ChecksumEntry, wrong: LogIndex, mine: bytes) -> None:
         is_complete = len(mine) == len(entry.digests)
-        # The checksum of only some results equals that of no other node, so a majority would outvote this one even if it is
-        # right. That does not matter for re-executed commands, whose checksums have no vote.
+        # The members decide a difference by majority, from each one's checksum of the results that this entry covers.
+        # A node with only some of those results would match nobody, and lose even if it is right.
+        # That does not matter for re-executed commands, whose checksums do not count in that decision.
         if wrong and (is_complete or self.is_replayed):
             self._differs(
                 index, entry, mine, f"entry {wrong:,}{self._commands(wrong, wrong)} has another result"
@@ -237,8 +244,8 @@ class Comparer:
         is_comparable = self._local.state.is_canonical or (self.is_replayed and self.is_changed)
         differing = differing_names(mine, entry.checksums) if is_comparable else []
         names = [name for name in differing if not name.startswith(STRICT)]
-        # If a change of the program is only assumed, no difference is reported. The node takes the state of a member
-        # instead, which is right whether or not the program has changed.
+        # After a restore from a backup that does not name its program, the program is only assumed to have changed.
+        # No difference is reported then. The node takes another member's state, which is right in either case.
         if names and not self._is_change_assumed:
             self._differs(
                 index, entry, pack({name: mine.get(name, 0) for name in names}), self._described(entry, names)

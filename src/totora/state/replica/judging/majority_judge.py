@@ -80,7 +80,7 @@ class MajorityJudge:
             self.compare_after(self._stage.index)
         self.others_differ = False
         self._leader_has_loss = False
-        """Whether the leader's state allowed no checkpoints at the last comparison."""
+        """Whether, at the last comparison, the leader's state had a value that a checkpoint would not restore."""
 
     def reset(self) -> None:
         """Forget how this node has compared with the other members, because its state was replaced."""
@@ -130,11 +130,13 @@ class MajorityJudge:
     def end_quarantine_after_restart(self, finding: Finding) -> bool:
         """End the quarantine of a restarted node if its state equals the leader's, and return whether it has ended.
 
-        This applies only to a state that allows no checkpoints, because no repair can replace that.
+        A node is quarantined when its state differs from the majority's, usually until a repair replaces that state.
+        This method is for a state that cannot be saved exactly in a checkpoint, and so cannot be repaired.
 
-        A restart alone proves nothing, because it may begin with a snapshot of the wrong state. Nor do the checksum entries from
-        before it, which this node may have written itself. Nor do the ordinary checksums, which omit the inexact
-        attributes. The strict ones cover all that a snapshot can bring back.
+        A restart alone proves nothing, because it may load a snapshot of the wrong state. Only a comparison after the
+        restart counts, because this node may have written the earlier checksum entries itself. The strict checksums
+        must match too: they cover all that a snapshot can bring back, while the ordinary ones omit the attributes that
+        are not restored exactly.
         """
         self._leader_has_loss = bool(finding.entry.has_loss)
         if not isinstance(self._stage, _Restarted) or finding.entry.point_index < self._stage.index:
@@ -153,10 +155,10 @@ class MajorityJudge:
             self._context.log("error", "diverged", index=index, why=self.difference)
 
     def agrees_with_majority(self, index: LogIndex) -> bool:
-        """Whether a majority is known to have had this node's state at its last comparison, at `index` or later.
+        """Whether a majority had the same state as this node at its last comparison, at `index` or later.
 
-        The other members must have compared theirs too, so that each difference is reported before a copy of the
-        leader's rows replaces it.
+        This is False until all members have reported on that comparison. The leader may next overwrite their rows with
+        its own, which would hide any difference that was not reported yet.
         """
         raft, view = self._context.raft, self.state_view
         if view is None or view.checksum or self._comparer.confirmed_index < index:
@@ -239,6 +241,6 @@ class MajorityJudge:
             self._checkpoints.is_disputed = False
 
     def _has_passed(self, peer: NodeId) -> bool:
-        """Whether a member has compared the disputed checksum entry, or will not any more."""
+        """Whether a member has reported a comparison at or after the log entry at which checksums differed."""
         report = self._reports.latest.get(peer)
         return report is not None and any(view.index >= self._reports.disputed_index for view in report.views)

@@ -33,7 +33,7 @@ async def replay(plan: Replay, local: LocalMachine, node: NodeContext, kind: typ
     """
     opened, ports, log = node.opened, node.ports, node.log
     log("info", "replaying", first_index=plan.base_index + 1, last_index=plan.last_index)
-    # This wraps the same machine, but has its own time and kept results.
+    # The replay uses a second wrapper of the same state machine, with its own time and cache of command results.
     temporary = type(local)(local.machine, local.codec, local.signature)
     replayed, is_same = None, False
     # An error of the replay is ignored, because the checkpoint then replaces whatever the replay has left.
