@@ -32,7 +32,8 @@ class ValueDecoder:
         return decoder(value)
 
     def _make(self, kind: Any) -> Callable[[bytes | msgspec.Raw], Any]:
-        # A generic class, such as `Page`, can have its own reader for items that `reader_of` does not reach.
+        # A generic class can supply its own decoder for item types that `reader_of` does not handle inside it.
+        # `Page` does so for pydantic models.
         own_reader = getattr(get_origin(kind), "__totora_reader__", None)
         try:
             decode = (own_reader and own_reader(*get_args(kind))) or reader_of(kind)

@@ -31,7 +31,8 @@ def attached_caller(replica: MethodOwner) -> Caller:
     if own.binding.caller is not None:
         return own.binding.caller
     if running_here() is not None:
-        # Replicas compare this text. A different text needs a new number in `rules.RULES`.
+        # This error can become a command's result, which replicas compare.
+        # So a change of its text needs a new feature level (`rules.RULES`).
         raise ConfigurationError(
             f"{own.name} is not attached to a node or client: pass it to Node(..., objects=[...]) or "
             "Client(..., objects=[...]); a method that calls another, or a test, uses .direct()"
@@ -65,7 +66,8 @@ class ObjectCalling:
         running = running_here()
         if running is not None and running.rules >= Rule.REFUSE_NESTED_CALLS:
             owner, name = object_name(call._owner), call._method.name
-            # Replicas compare this text. A different text needs a new number in `rules.RULES`.
+            # This error can become a command's result, which replicas compare.
+            # So a change of its text needs a new feature level (`rules.RULES`).
             raise ConfigurationError(
                 f"{owner}.{name} is called within a command or a query, which cannot send a request to the "
                 f"cluster: call {name}.direct(...) there"

@@ -45,7 +45,8 @@ class AgreementBeforeCatalog(Agreement):
         self._adopt_version()
         for name in self._declared:
             agreed = self._agreed.get(name)
-            # A dictionary has become a table, or the reverse. This waits for no member, because each node can convert.
+            # Log that the program has changed an attribute from a dictionary to a table, or the reverse.
+            # The other members need not have that release yet, because each node can convert between the two.
             if agreed is not None and agreed.is_table != self._is_table(name):
                 self._record(name, replace(agreed, is_table=not agreed.is_table))
 
@@ -57,9 +58,10 @@ class AgreementBeforeCatalog(Agreement):
         return {}
 
     def _hidden_classes(self) -> dict[Name, set[str]]:
-        """Return no classes, because this leader cannot yet preserve stored fields that its program lacks.
+        """Return no record classes whose unknown fields must be preserved when a row is written.
 
-        It refuses to change a row with such a field instead.
+        Until the log has a `Catalog`, a leader cannot preserve stored fields that its program lacks. It refuses to
+        change a row with such a field instead.
         """
         return {}
 
@@ -71,7 +73,10 @@ class AgreementBeforeCatalog(Agreement):
         return self._adopt_version() or super()._adopt_shared_type(name)
 
     def _may_widen(self, name: Name) -> bool:
-        """Allow any type that all members have to replace the type in the log, or to be a new attribute's first."""
+        """Return True, because a log without a `Catalog` accepts any type for an attribute if all members have it.
+
+        That holds both for replacing a logged type and for the first type of a new attribute.
+        """
         return True
 
     def _adopt_version(self) -> bool:
@@ -97,10 +102,10 @@ def has_no_types(version: int, agreed: Mapping[Name, Agreed]) -> bool:
 
 
 def do_enough_agree(agreed: Mapping[Name, Agreed], do_members_agree: Callable[[], bool | None]) -> bool:
-    """Whether enough members have the types of this program for the leader to record them.
+    """Whether enough members have this program's stored types for the leader to record them in the log.
 
-    Usually all must. The first types do not wait for a member that was not seen, because no command can run without
-    them.
+    Usually all members must. While the log has no types at all, members that were not seen are ignored, because no
+    command can run until types are recorded.
     """
     return bool(do_members_agree()) if agreed else do_members_agree() is not False
 

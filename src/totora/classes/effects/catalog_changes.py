@@ -52,19 +52,25 @@ from .agreement import adopted, schemas_of
 from .leader_state import LeaderState
 
 READERS_MAX: Final = 8
-"""How many types of other leaders `Agreed.readers` keeps. The oldest are dropped."""
+"""How many of the types with which other leaders have declared an attribute stay in its `Agreed.readers`.
+
+Members may still use these types, so added fields must be compatible with them. The oldest are dropped.
+"""
 
 LEADERS_MAX: Final = 64
-"""How many releases of leaders `Catalog.leaders` keeps. The oldest are dropped."""
+"""How many releases of the user's program the log remembers as having run on a leader (`Catalog.leaders`).
+
+The oldest are dropped.
+"""
 
 
 class _Update(enum.Enum):
     """A reason to record a new type for an attribute or collection in the log."""
 
     NEW_VERSION = enum.auto()
-    """The version of this release has come into force.
+    """The cluster has activated the program version of this leader's release.
 
-    Its type replaces the type in the log, and no release may lack a part of it from then on.
+    The release's type replaces the type in the log. From then on, every release must have all parts of that type.
     """
     NEW_NAME = enum.auto()
     WIDER_TYPE = enum.auto()
@@ -89,8 +95,8 @@ class _TypeUpdate(NamedTuple):
     @property
     def changes_catalog(self) -> bool:
         if self.reason is _Update.NEW_FIELDS and self.before is not None:
-            # For a `Dict`, `Set` or `Queue`, the log's list of objects must keep each leader's type of the values. For
-            # attributes, `Agreed.readers` suffices.
+            # A leader that has another value type for a `Dict`, `Set` or `Queue` must record it in the catalog.
+            # Another type for an attribute is only listed in `Agreed.readers`, which needs no new catalog.
             is_values = self.name[1] == VALUES
             return self.before != (self.now if is_values else replace(self.now, readers=self.before.readers))
         return self.reason in (_Update.NEW_VERSION, _Update.NEW_NAME)
@@ -150,8 +156,8 @@ class CatalogChanges:
 
         have_types, have_tables: whether all members have the types, or the tables, of this release, and their version
             is in force.
-        is_outnumbered: True if no majority is known to stay usable. Nothing is added then, because any addition could
-            exclude a release that the log does not know.
+        is_outnumbered: whether fewer than a majority are known to run this release or one that the log records. Nothing
+            is added then, because any addition could make the data unusable for an unknown release.
         """
         catalog = self._database.catalog
         assert catalog is not None, "the copy has ended"
@@ -164,8 +170,8 @@ class CatalogChanges:
         if _Update.NEW_VERSION in allowed:
             yield CatalogAgreed(self._catalog().encode())
         elif _Update.NEW_NAME in allowed and self._extends(catalog, updates, have_types=have_types):
-            # `required` tells an earlier release which names it must have. If changes need no version declarations, as
-            # with `--dev`, no earlier release returns.
+            # Keep this version's first catalog as `required`, so that an earlier release knows which names it needs.
+            # That is unnecessary with `--dev`, where no member runs an earlier release.
             required = (catalog.required or catalog) if self._release.needs_marks else None
             yield CatalogAgreed(replace(self._catalog(), required=required).encode())
         elif self._is_in_force(catalog) and not is_outnumbered and (led := self._as_led(catalog)) != catalog:
@@ -229,7 +235,7 @@ class CatalogChanges:
         """Whether this release must replace `catalog`, the log's list of objects and types for the same version."""
         if any(update.changes_catalog for update in updates) or self._has_new_names(catalog):
             return True
-        # Any other difference, such as a wider type, waits until all members have it.
+        # Other differences from the logged catalog, such as a wider type, are logged only once all members have them.
         return have_types and _outline(self._catalog()) != _outline(catalog)
 
     def _has_new_names(self, catalog: Catalog) -> bool:
@@ -249,21 +255,24 @@ class CatalogChanges:
             return
         yield TypeAgreed(*name, now)
         if name not in self._places:
-            return  # No change rewrites the values of a ready-made object.
+            # For a built-in object such as a `Dict`, only the type is logged. Its stored values stay as they are.
+            return
         if before is None:
             yield self._value(name)
         elif reason is _Update.NEW_VERSION and _drops_fields(before, self._own[name]):
             yield FieldsRemoved(*name)
 
     def widened(self, name: Name) -> Agreed | None:
-        """Return the wider type to log for `name` when a value needs this release, and all members have that.
+        """Return this release's type for `name`, to replace a logged type that is too narrow for a new value.
+
+        The leader logs that type only once all members have the types of this release.
 
         Returns None if the type must stay as it is.
         """
         catalog = self._database.catalog
         if catalog is None or name not in self._own or self._version < self._release.version:
             return None
-        # Within a version, the type must keep the fields that another release has added.
+        # Until the version rises, a release must not replace the type if it lacks fields that another has added.
         if catalog.version >= self._version and not self.knows_all:
             return None
         return self._adopted(name, is_required=False)
@@ -275,7 +284,7 @@ class CatalogChanges:
         return self._is_in_force(catalog) and self.knows_all
 
     def _as_led(self, catalog: Catalog) -> Catalog:
-        """Return `catalog` with this release among its `leaders`.
+        """Return a copy of the catalog which records that this release has run on a leader (`Catalog.leaders`).
 
         The history of migrations is added too if it is missing, as it is if release 0.6.0 wrote the catalog.
         """
@@ -296,7 +305,10 @@ class CatalogChanges:
 
     @property
     def adds_names(self) -> bool:
-        """Whether `due` would record new names, such as objects or commands, whatever release the others run."""
+        """Whether this release has new objects, commands or other names that it may add to the log's catalog.
+
+        Unlike `due`, this does not consider which releases the other members run.
+        """
         catalog = self._database.catalog or Catalog()
         return self._may_add(catalog) and self._has_new_names(catalog)
 
@@ -313,7 +325,9 @@ class CatalogChanges:
             return True
         if name[0] in release.objects:
             return name[0] not in self._present
-        # A release with a `Baseline` may have deleted both the object and the declaration of its removal.
+        # This release does not mention the object at all.
+        # That counts as a removal if its `Baseline` is after the log's version, because a program may delete the
+        # declarations of removals up to its baseline.
         return catalog.version < release.catalog.baseline
 
     def _adopted(self, name: Name, *, is_required: bool) -> Agreed:
@@ -326,14 +340,16 @@ class CatalogChanges:
         return replace(agreed, required=agreed.schema, history=0, readers=()) if is_required else agreed
 
     def _for_leader(self, name: Name, agreed: Agreed, *, may_split: bool) -> Agreed:
-        """Add to a type in the log how this leader stores it: as a table or not, and its history and decoding code.
+        """Return the type to log for an attribute, completed with how this leader stores the attribute.
+
+        That is whether it is a table, how many events it keeps, and the fingerprint of the code that decodes it.
 
         Each leader records this before it writes. None of it prevents a rollback to the previous release.
         """
         if (place := self._places.get(name)) is None:
             return agreed
-        # While rows lack indexed fields, no decoding code is recorded as checked, so that the next leader decodes these
-        # rows too.
+        # `code` tells later leaders that the stored rows have passed a check with this decoding code.
+        # Leave it 0 while some rows lack indexed fields, so that the next leader decodes these rows too.
         has_unindexed_rows = place.store is not None and bool(place.store.unindexed)
         return replace(
             agreed,
@@ -390,8 +406,8 @@ def _drops_fields(before: Agreed, now: Schema) -> bool:
 def _with_additions(name: Name, agreed: Agreed, own: Schema, version: int) -> Agreed:
     """Extend a type in the log with the fields that this release's type `own` adds.
 
-    Each leader's type that can use the data must still be able to afterwards. Otherwise the fields are left out until
-    all members have them.
+    Members may still run the releases of earlier leaders. If the new fields would make the data unusable for one of
+    those, they are left out until all members have them.
     """
     if own == agreed.schema:
         return agreed
@@ -407,7 +423,8 @@ def _with_additions(name: Name, agreed: Agreed, own: Schema, version: int) -> Ag
         if merged == former:
             return former
         usable = usable_with(former, in_use)
-        # If the encodings are equal, the leader's type is preferred, because its writes then need no check.
+        # If the merged type and the leader's own type have the same encoding, try the leader's first.
+        # With its own type in the log, the leader need not check that each written value fits.
         for schema in (extended, merged) if merged.digest == extended.digest else (merged,):
             if usable_with(schema, usable) == usable:
                 return schema
@@ -447,12 +464,12 @@ def unskipped(program: Program, next_number: int) -> list[Name]:
 
 
 def skip_numbers(state: LeaderState, next_number: int, on_error: Callable[[Exception], None]) -> None:
-    """Run each hook `skip_numbers` that is due after a restore, like a command.
+    """Call the objects' `skip_numbers` hooks, which advance their counters after a restore from a backup.
 
-    Call this within a new `CurrentCall`.
+    Each hook runs like a command, so call this within a new `CurrentCall`.
 
-    A hook that needs another release stays due, and so do the attributes that this release lacks. When a later release
-    runs the hook again, only those attributes change, because it could set the others back.
+    A hook runs again later if it raises VersionTooNew, or if this release lacks some of the object's attributes. The
+    later run changes only the attributes that were left out, because it could set the others back.
     """
     HERE.call.rows = state.rows
     HERE.call.new_command = state.new_transaction
@@ -477,7 +494,7 @@ def _skip_numbers_of(
         return
     except Exception as error:
         on_error(error)
-    # The hook must not change the attributes that an earlier run has dealt with.
+    # Undo the hook's changes to attributes whose numbers an earlier run has advanced. It may have set them back.
     state.rows.update(rows_before)
     state.changes[start:] = [each for each in state.changes[start:] if not _writes_to(done, each)]
     has_all_attributes = stored <= program.stores.keys()

@@ -66,8 +66,8 @@ class TimerPauses:
         return id if id in self.held else None
 
     def interrupted(self, id: int, command: str, now_ns: int) -> None:
-        # A repeating timer that hangs alone does not pause the others. If several hang, their own pauses would not be
-        # enough.
+        # Count the timeout against the whole command, unless its previous timeout came from the same timer.
+        # So one repeating timer that hangs pauses only itself. If several hang, pausing each would not be enough.
         latest = self.records.get(command)
         if latest is None or latest.timer != id:
             self._count(command, id, command, now_ns)
@@ -111,9 +111,10 @@ class TimerPauses:
                 del self.records[key]
 
     def paused(self, now_ns: int) -> dict[Key, Record]:
-        """Return the records of the timers and commands that are paused.
+        """Return the records of the timers and commands that are paused because they keep timing out.
 
-        Each counts for one more time limit after its pause, because its next run may have no outcome before that.
+        Each stays listed for one command timeout after its pause, because it may take that long to see whether its next
+        run hangs too.
         """
         return {
             key: record

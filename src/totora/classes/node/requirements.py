@@ -29,7 +29,10 @@ class Requirements(Observer):
 
     @property
     def _may_write(self) -> bool:
-        """Whether this node leads, and knows another version than the log requires."""
+        """Whether this node could raise the state machine version that the log requires of all members.
+
+        It must be the leader, and the latest version that it supports must differ from the required one.
+        """
         state = self._engine.raft.state
         return state.role.name == "leader" and state.log.summary.machine_version != state.known_version
 

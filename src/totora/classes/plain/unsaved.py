@@ -179,7 +179,8 @@ class Watched:
             finally:
                 self._compare(before)
 
-        # Simulations compare replicas by this name. It must not depend on whether calls are checked.
+        # Give the wrapper the command's name, because the simulator compares the replicas' functions by name.
+        # One replica may still have the wrapper when another no longer does.
         watched.__qualname__ = run.__qualname__
         table[key] = watched
 

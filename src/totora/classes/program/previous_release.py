@@ -115,15 +115,16 @@ class PreviousRelease:
         try:
             return fitting(row)
         except Unfit as unfit:
-            # Accept the row if the stored one does not fit either, as an initial value may not. Otherwise no command
-            # could use it.
+            # The previous release could not read the new row. Accept it anyway if the same holds for the stored row, as
+            # it may for an initial value.
+            # Otherwise no command could use that row.
             if (former := draft.store.table.rows.get(key)) and not _fits(fitting, former):
                 return row
             raise self._refusal(draft.store.name_of(key) + unfit.path) from None
 
     def _fitting_for_rows(self, store: Any, version: int) -> Fitting | None:
         replica = self._objects.get(name := object_name(store.replica))
-        # The rows of a copied object are never stored, so they need no check.
+        # Skip a table that belongs to a copy of a replicated object, because its rows are never stored.
         if replica is None or store not in stores_of(replica).values():
             return None
         attribute = state_of(type(replica)).attributes[store.name]
@@ -171,7 +172,10 @@ class PreviousRelease:
         self._found.clear()
 
     def _is_read(self, place: Name, version: int) -> bool:
-        """Whether the release of this version may have this attribute."""
+        """Whether the program's release with this version may read this attribute.
+
+        The answer is also True if not all attributes of that release are known.
+        """
         known = self._release(version)
         return known.is_partial or place[1] in known.objects.get(place[0], {})
 
@@ -189,10 +193,13 @@ class PreviousRelease:
         *,
         runs_once: bool,
     ) -> dict[int, Release]:
-        """Return the records of the releases, updated with this program's decoding code and obstacles to a rollback.
+        """Return what to store about each program version, including why a rollback to it may be impossible.
 
-        The node stores them before the program runs, because its values remain if a corrected program replaces it.
-        Later versions count too, because the log may not yet show the one in force.
+        The record of this program's own version gets `decoding`, the checksums of its decoding code.
+
+        The node stores the records before the program runs, because the values that it writes remain even if a
+        corrected program replaces it. Versions after `version` are covered too, because this node's log may not yet
+        show which one is active.
         """
         own = replace(releases.get(self.latest, Release()), decoding=decoding)
         self.releases = {**releases, self.latest: own}
@@ -290,7 +297,8 @@ class PreviousRelease:
             if _is_addition(schema, types.initial.get(stored), version):
                 yield f"{name}.{stored} begins with {what}"
             if types.is_transactional:
-                continue  # A command that stores such a default is refused.
+                # Skip the defaults of fields: a transactional class refuses a command that stores a too new one.
+                continue
             for record, _, field in paired_fields(schema.at(version), schema):
                 own = Schema(field.kind, schema.records)
                 if field.default and _is_addition(own, ToStored(own)(field.default), version):
@@ -299,7 +307,8 @@ class PreviousRelease:
     def _changed_types(self, version: int, agreed: Mapping[Name, Agreed] | None) -> Iterator[str]:
         known = self._release(version).objects
         if agreed is not None and not agreed:
-            # The types are not known yet, but a leader with the previous release has recorded its own.
+            # This node does not know the types in the log yet.
+            # Assume those of the previous release, because a leader with that release has logged its own.
             agreed = {
                 (name, stored): Agreed(schema, version, has_rows=True, is_table=False)
                 for name, schemas in known.items()

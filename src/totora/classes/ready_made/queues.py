@@ -46,7 +46,7 @@ class Jobs(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Extension(Protocol):
-    """An object of a later release that adds to the behaviour of a queue."""
+    """A separate object through which a later totora has added a feature to queues, such as dead letters."""
 
     def ended(self, lease: int, job: int | None) -> bool:
         """Handle the end of a lease, and return whether its job was affected. `job` is None if it had none."""
@@ -94,7 +94,7 @@ class Queue(LeaseHolder):
     __totora_builtin__ = True
 
     value_form = Form(0)
-    """The encoded forms that the values can have, or 0 if they are not known."""
+    """The kinds of data, such as text or integers, that the encoded jobs can be, or 0 if that is not known."""
 
     jobs: Backlog[int, Job]
     ready: Backlog[int, None]

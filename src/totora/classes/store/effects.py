@@ -48,7 +48,10 @@ class Effects(msgspec.Struct, array_like=True, gc=False):
 
 
 class NotedEffects(Effects):
-    """Effects with a note for `totora undo`. Nodes of all releases decode them as `Effects`, and so skip the note."""
+    """The effects of a call, with the keys that it has used without changing them, which `totora undo` needs.
+
+    Nodes of all releases decode this as `Effects`, and so skip the extra field.
+    """
 
     unchanged: Sequence[UnchangedKeys] = ()
 
@@ -209,7 +212,8 @@ class EffectsReader:
                 raise ValueError("the first chunk of these effects is missing")
             self._pieces += data
             data = self._pieces
-        # Copied rows and schema changes belong to no call, so no batch of calls has to follow.
+        # The effects of calls must wait for the batch with those calls.
+        # Copied rows and schema changes belong to no call, so they are complete with their last chunk.
         if is_last and piece[0] & OF_RANGES:
             self.ranges = _DECODE_RANGES(data)
             self.clear()

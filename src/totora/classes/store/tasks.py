@@ -62,7 +62,7 @@ def as_task(name: str, hint: Any, function: Callable[[], T]) -> Steps[T]:
     The function must not use the state, which a snapshot may replace meanwhile. `hint` is the annotation of the values
     that it uses.
     """
-    # End the current step first. It may be the first step of a call, which cannot hand a task to another thread.
+    # Yield once before the task, because the first step of a call's generator cannot hand a task to a thread.
     yield STEP_ITEMS
     task = Task(name, hint, function)
     yield task

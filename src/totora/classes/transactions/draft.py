@@ -361,7 +361,8 @@ class Draft:
         """
         if self.is_cleared:
             return encoded
-        # `_former` is cleared when the transaction takes its own copy of the rows.
+        # `_former` caches the stored rows that were read, but is cleared when the transaction copies the table.
+        # In that case, look each row up in `before`, except for removed keys, which count as new.
         known = self._former if self.rows is before else dict.fromkeys(self.removed)
         find = before.get
         return [(key, row) for key, row in encoded if row != (known[key] if key in known else find(key))]
@@ -420,7 +421,7 @@ class Draft:
             rows.put(key, row)
 
     def resume(self) -> None:
-        """Continue after a commit with the same values, and the rows that are stored now."""
+        """Make this draft usable again after a commit. It keeps its decoded values, and reads the newly stored rows."""
         self.rows = self.store.table.rows
         self.count = self.rows.count
         self._has_copy = False

@@ -152,7 +152,7 @@ class Attribute:
         if wrong := custom_types(hint):
             return f"{self.label} {refused(wrong, _NOT_SAVED)}"
         if isinstance(error, msgspec.ValidationError) and not has_default:
-            # The empty value is invalid, such as a typed dictionary without its fields.
+            # The class assigns no value, and the type has no valid empty one, as a TypedDict with required keys.
             return f"{self.label} has no initial value: assign one in the class"
         return f"{self.label} cannot be kept in a snapshot: {with_remedy(error)}"
 
@@ -179,7 +179,8 @@ class Attribute:
     def is_at_beginning(self, value: Any) -> bool:
         """Whether the value equals the initial value of the class."""
         if isinstance(value, Buckets) and value and not self._default:
-            return False  # A comparison would copy all items.
+            # A non-empty mapping cannot equal an empty initial value. Avoid `==`, which would copy all items.
+            return False
         return type(value) is type(self._default) and bool(value == self._default)
 
     def shown(self, value: Any) -> Any:
@@ -276,16 +277,18 @@ class Attribute:
             may_reject = any(each.may_reject for each in self.layout.values())
             if isinstance(error, MemoryError) or not (may_reject or has_wide(data)):
                 raise
-            # If the builder fails too, msgspec's error is raised, because it names the path of the value.
+            # Try the slower Python decoder (`Builder`), which accepts some values that msgspec rejects.
+            # If that fails too, raise msgspec's error, because it names the path of the value.
             with suppress(ValueError, TypeError):
                 return Builder().value(data, self.layout)
             raise
 
     @property
     def _needs_builder(self) -> bool:
-        """Whether a value that was saved without its cycles must be decoded by a `Builder`.
+        """Whether a value with reference cycles needs the Python decoder (`Builder`) instead of msgspec.
 
-        That is so if msgspec would pass the placeholder of a reference to the code of a record, or put it into a set.
+        Snapshots replace cyclic references with placeholders. msgspec is unsuitable if it would pass such a placeholder
+        to user code such as `__post_init__`, or put it into a set.
         """
         variants = () if self.has_models else self.layout.within()
         return any(each.is_recursive_set or (each.runs_code and each.is_recursive) for each in variants)
@@ -320,9 +323,9 @@ class Attribute:
     def _decode_whole(self, value: msgspec.Raw, tree: Builder | None) -> Any:
         """Decode the value of a snapshot part for a restore.
 
-        A large dictionary is decoded in pieces, because msgspec holds the interpreter lock, and so stops the event
-        loop. A collection with huge integers or lone surrogates is too, so that the builder gets only the pieces that
-        it got in the verification.
+        A large dictionary is decoded in chunks, because msgspec holds the GIL, and so stops the event loop. A
+        collection with huge integers or lone surrogates is split too. The fallback decoder (`Builder`) then gets the
+        same chunks as when the snapshot was verified.
         """
         is_built = tree is not None and self._needs_builder
         if get_origin(self.hint) is not dict and (is_built or not has_wide(value)):
@@ -373,7 +376,10 @@ class Attribute:
 
 
 class BacklogAttribute(Attribute):
-    """An attribute with a `Backlog`. Snapshots have it as a dictionary in one part."""
+    """An attribute whose value is a `Backlog`, a mapping in insertion order such as the jobs of a queue.
+
+    A snapshot stores the whole mapping as one dictionary, in a single part.
+    """
 
     __slots__ = ("_decode_row",)
 
@@ -437,7 +443,7 @@ class Declaration(ABC):
 
     @abstractmethod
     def shown(self, value: Any) -> Any:
-        """Convert the value of the hidden attribute into what users see."""
+        """Convert the internal value in which this class member keeps its state into the form that users see."""
 
     @abstractmethod
     def compared(self, value: Any) -> Iterable[tuple[str, Any]]:

@@ -48,10 +48,10 @@ class PastLines:
         return Outcome.ADD
 
     def _touches_of(self, line: Line) -> list[Touch]:
-        """Return the later assignments and deletions of a line's record, the latest first.
+        """Return the later assignments and deletions of the record in a line of an export, the latest first.
 
-        A command that has only fetched the row is no conflict here: an import cannot ask the user, and a single report
-        that reads the table would keep all rows from being restored.
+        Commands that have only read the row are left out, so they cause no conflict. An import cannot ask the user
+        about them, and a single report that reads the table would keep all rows from being restored.
         """
         touches = self._plan.touches.in_effect(line.source, line.record[0])
         return [each for each in touches if not each.is_fetch]

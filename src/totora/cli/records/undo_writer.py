@@ -98,8 +98,9 @@ class UndoWriter:
         """
         self._pending = {each.number: each for group in groups for each in group}
         attempts = 0
-        # A single group cannot be halved, so its attempts have no limit. The loop still ends, because each failure
-        # takes a record out of the group.
+        # After `ATTEMPTS_MAX` failures, the groups are split into two transactions.
+        # A single group cannot be split, so it is retried without a limit. That ends, because each failure takes a
+        # record out of the group.
         while attempts < ATTEMPTS_MAX or len(groups) == 1:
             attempts += 1
             await self._attempt(is_divisible=len(groups) > 1)
@@ -135,8 +136,9 @@ class UndoWriter:
         except NotUnique as error:
             duplicates = await self._unique.refused_now(writes)
             if not duplicates and not is_divisible:
-                # No duplicate is found if the unique value is free again, or is too large for the query. The group
-                # cannot be divided to find the cause, so all its records are reported.
+                # A unique index has refused the write, but the search for the duplicate has found none: the value is
+                # free again, or is too large for the query.
+                # These records cannot be tried separately to find the cause, so report them all.
                 duplicates = [(each, f"is refused by {escape(str(error))}") for each in writes]
             for write, why in duplicates:
                 self._keep(LateConflict(write, [], why))
@@ -249,7 +251,8 @@ class UndoWriter:
         if not changed:
             self.entries.append(self._later.undos[id])
         elif id in self._later.undos:
-            # The log does not show that this undo has failed, so it would otherwise count as a later write.
+            # Mark this attempt's entry as failed, which the log does not show.
+            # Otherwise the next attempt would take it for a conflicting write.
             self._touches.settle(self._later.undos[id], has_succeeded=False)
         return [writes[position] for position in changed]
 
@@ -259,7 +262,8 @@ class UndoWriter:
             raise Failed(self._later.gap)
 
     def _touches_of(self, write: Write, after: LogIndex, before: LogIndex | None = None) -> list[Touch]:
-        # Fetches do not count for a row that the undo adds, because no command can have fetched a missing row.
+        # A command that has only read a row may count as a conflict, but not if the undo adds that row.
+        # The row is missing until then, so no command can have read it.
         with_fetches = self._resolution in PROTECTING_FETCHES and not write.is_new
         touches = self._touches.after(write.source, write.record[0], after, with_fetches=with_fetches)
         return [each for each in touches if before is None or each.entry < before]

@@ -299,8 +299,9 @@ class Supervisor:
         if number in self._unreported:
             self._unreported.remove(number)
             return age_s < REPORT_S
-        # The system may have merged two signals. Assume that only for a command under a lock, which would otherwise be
-        # stopped by mistake. A server would only get the signal once more.
+        # totora reports this signal twice, but this process got it once: the kernel may have merged two signals.
+        # Assume that only for a command under a lock, which would otherwise be stopped by mistake.
+        # A server would only get the signal once more.
         return age_s < REPEAT_S and number in ENDING and not self._is_server
 
     def _on_reported(self, number: int) -> None:

@@ -23,7 +23,10 @@ More are kept if they are not durable.
 """
 
 TAIL_BATCHES_MAX: Final = 16_384
-"""The number of batches that are kept in memory. A small batch takes several times its size there."""
+"""The maximum number of recent batches that are kept in memory once they are durable.
+
+A limit in bytes is not enough, because a small batch takes several times its encoded size in memory.
+"""
 
 _FIRST_INDEX: Final = attrgetter("first_index")
 

@@ -46,7 +46,7 @@ class Founding:
 
     def start(self) -> None:
         """Begin to wait for the answers of the listed nodes. Call this when the node begins to connect to them."""
-        # A member with a known directory has agreed to this cluster already, during the discovery.
+        # Do not wait for members whose data directory ID is known. They agreed to this cluster during discovery.
         self._awaited = {member.id for member in self._raft.link_peers if member.store_id is None}
         self._until_ns = self._clock.now_ns() + ANSWER_WAIT_NS
 

@@ -378,9 +378,9 @@ def _check_cluster(hello: Hello, local: Local) -> Refusal | None:
 def _migration_refusal(hello: Hello, local: Local) -> Refusal | None:
     """Refuse a new node whose migrations differ from those that have run in the cluster.
 
-    A new node assumes that its migrations have run. Unless the log records the program's schemas, only the members know
-    better. A node that has entries is never refused here, because its start has compared its migrations with its own
-    history.
+    A node with an empty log assumes that the migrations in its program are those that have run. Unless the log records
+    the program's schemas, only the existing members can detect a difference. A node that has entries is never refused
+    here, because its start has compared its migrations with its own history.
     """
     is_new_host = hello.cluster_id is None and not hello.membership
     if not is_new_host or hello.has_catalog or local.has_catalog:
@@ -388,8 +388,9 @@ def _migration_refusal(hello: Hello, local: Local) -> Refusal | None:
     digests = None if hello.commands is None else hello.commands.migrations
     if digests is None or local.history is None:
         return None
-    # Compare only up to the committed version. A later one may have been replaced, and this node may need the
-    # connecting node to learn that.
+    # Compare the migrations only up to the last program version that is known to be committed.
+    # A new leader may have overwritten the entry of a later version, and this node may need the connecting node in
+    # order to learn that.
     in_force = program_of(local.settled_version) or 1
     if local.history.agrees_with(digests, program_of(version_of(hello)), in_force):
         return None
@@ -457,8 +458,9 @@ def type_refusal(
             found = program.differs_from(hello.commands, same_version=same_version)
         else:
             found = program.differs_in_force(hello.commands, in_force, same_version=same_version)
-        # Serve a client with different types if the program needs no version annotations, or has all of the client's
-        # objects. Without annotations, a slightly older client cannot be told from another program.
+        # Accept a client with different types if the node's program has all of the client's objects.
+        # Also accept it if additions need no declared version, as with `--dev`: a slightly older client then cannot be
+        # told from one of another program.
         is_served = is_client and (not program.needs_marks or program.includes_objects_of(hello.commands))
         if found is None or is_served:
             return _value_refusal(hello.commands, values)

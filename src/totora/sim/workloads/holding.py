@@ -66,7 +66,10 @@ POLL_S: Final = 0.2
 
 
 EXITS: Final = "Exits"
-"""The name of a second queue. It has jobs that make their workers exit, which counts as no delivery."""
+"""The name of a second queue, in which some jobs make their worker raise SystemExit.
+
+Such an exit does not increase the job's count of deliveries.
+"""
 
 EXITING_MAX: Final = 2
 """The maximum number of jobs in one run that make their workers exit: one during the faults, and one after them."""
@@ -257,8 +260,8 @@ class HoldingWorkload:
         lock, failures = process.locks.lock(f"attempt {self._attempts}", ttl_s=max(TTLS_S)), process.failures
         if (held := await process.impatiently(lock.acquire, rng)) is not None:
             await held.release()
-        # Commands keep their order, so two empty renewals wait first for the abandoned request, and then for the
-        # release of its lock.
+        # Commands keep their order, so a no-op (renewing no leases) waits for all earlier ones.
+        # The first waits for the abandoned request for the lock, and the second for the release that follows it.
         for _ in range(2):
             await process.sleep(WATCH_S)
             await process.locks.machine.leases.keep([])

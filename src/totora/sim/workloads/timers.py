@@ -74,9 +74,10 @@ Such a chain runs without a pause, so an endless one would make runs slow.
 """
 
 OVERTAKEN_MAX: Final = 2
-"""The maximum number of timers of a chain for past times that may run before another timer that is due.
+"""How many timers of a chain may run ahead of an unrelated timer that is due.
 
-These are the ones that were set before the other timer became due.
+Each timer of the chain sets the next one for a time in the past, which could starve other timers. Only those that were
+set before the unrelated timer became due may run first.
 """
 
 
@@ -185,7 +186,10 @@ class Race(Replicated):
 
     @command
     def begin(self) -> int:
-        """Set a timer, and start the chain that competes with it. Returns the number that identifies both."""
+        """Set a timer, and start a chain of overdue timers that must not starve it.
+
+        Returns the number that identifies both.
+        """
         ctx = Context(self)
         self.count += 1
         self.overtaken[self.count] = 0
@@ -414,8 +418,8 @@ class TimersWorkload:
             request = self._keyed[-1 - int(rng.random() ** 4 * len(self._keyed))]
             return replace(request, variant=int(rng.random() < 0.2)), request.name
         self._calls += 1
-        # Runs with a busy leader get short delays. A pending timer wakes the leader, which then sees new timers too,
-        # and that would hide a leader that does not look for them.
+        # Use short delays in runs with a busy leader, so that few timers are pending.
+        # A pending timer wakes the leader anyway, which would hide a bug in which it misses newly set timers.
         delay_s = (1 if self._is_busy else DELAY_MAX_S) * rng.random() ** 3
         timers = list(self._model.timer_names)[-8:]
         request = Request(
@@ -568,7 +572,7 @@ class TimersWorkload:
             assert due_ns > until_ns, f"each timer runs: {name}, {timer}"
 
     async def advance(self, rng: random.Random, timeout_s: float) -> None:
-        """Wait for a timer that competes with a chain of timers for past times."""
+        """Check that a timer fires while a chain of other timers keeps setting new ones for times in the past."""
         race, ports = Race(), self.world.client_ports(rng)
         async with Client(self.world.addresses, objects=[race], ports=lambda: ports):
             number = await race.begin.using(timeout_s=timeout_s)()

@@ -176,7 +176,8 @@ class Declared:
     def signature(self) -> Signature:
         """The description of the class's calls, results and versions for a node or client.
 
-        It has no `classes` and `result_types`, because no replay depends on the user's code.
+        `classes` and `result_types` stay empty. They serve to detect changed code when commands are executed again, but
+        here a replay of the log runs the recorded SQL, and not the user's methods.
         """
         commands = {message: each.method for message, each in self.by_message.items() if each.method.changes}
         queries: list[Any] = [message for message in self.by_message if message not in commands]

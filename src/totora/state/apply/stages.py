@@ -22,10 +22,10 @@ from ..machine.steps import Steps
 
 
 class Batches(Protocol):
-    """A way to apply a batch of calls, see `batches`.
+    """A strategy with which the applier applies a batch of calls, such as `batches.ExecutedBatches`.
 
-    entries: the rest of the current batch or group.
-    last_index: where it ends, or 0 if its length is checked when its entries run out.
+    entries: the entries of the current batch, or group of batches, that are not applied yet.
+    last_index: the index of the last of them, or 0 if their number is checked only when they run out.
     """
 
     entries: Iterator[Any]
@@ -66,9 +66,9 @@ class InSteps(Struct):
 
 
 class Lent(Struct):
-    """The leader tries migrations on the state machine in another thread.
+    """The stage in which the applier pauses, while the leader tries migrations on the state in another thread.
 
-    on_replaced: see `Applier.lend`.
+    on_replaced: called if a snapshot replaces the state meanwhile; see `Applier.lend`.
     """
 
     on_replaced: Callable[[], None]

@@ -61,9 +61,10 @@ def _normalized(encoded: bytes) -> bytes:
 
 
 def _with_marked_defaults(schema: Schema) -> Schema:
-    """Return the schema as if version 2 had added each field that has a default.
+    """Return a schema with which values can be encoded without the fields that have their default values.
 
-    A conversion to version 1 then leaves out these defaults.
+    The schema pretends that version 2 has added each field with a default. The ordinary conversion to version 1 then
+    leaves these defaults out.
     """
     records = (
         replace(record, fields=tuple(replace(each, since=2 if each.default else 1) for each in record.fields))

@@ -45,8 +45,8 @@ class _Marks(list[Mark]):
         names = list(members)[list(members).index(name) :]
         for mark in self:
             if mark.name not in members:
-                # A decorator below totora's may have lost the function's name. The function is then taken to be the
-                # next method that the class body has defined.
+                # The class has no member with this name, perhaps because an inner decorator lacks `functools.wraps`.
+                # Assume that the marked function is the next method that the class body has defined.
                 following = next(iter(names[mark.position :]), "")
                 is_method = _is_method(members.get(following))
                 mark.name = following if is_method and not following.startswith("__") else ""
@@ -59,9 +59,10 @@ _UNDECIDED: Final[WeakSet[type]] = WeakSet()
 
 
 def note_mark(marked: object, decorator: str) -> None:
-    """Record the result of one of totora's decorators in the body of the class that is being defined.
+    """Note in the class body being executed that `@command`, `@query` or `@migration` has produced `marked`.
 
-    `functools.wraps` copies the `Mark`, which also becomes an attribute of that result, to a wrapper.
+    The note (`Mark`) later reveals whether another decorator hides the method. It also becomes an attribute of
+    `marked`, so that `functools.wraps` copies it to a wrapper.
     """
     frame = inspect.currentframe()
     # Skip the frames of functions, to reach the body of the class.
@@ -129,7 +130,8 @@ def _require_unwrapped(name: str, member: object, mark: Mark) -> None:
             )
             warnings.warn(mark.problem, RuntimeWarning, stacklevel=1)
     elif not (isinstance(member, mark.kind) and hasattr(member, _MARK)):
-        # The member no longer passes for the result of totora's decorator, as a transparent proxy of it would.
+        # Another decorator has wrapped the method, so totora would not recognise it.
+        # A transparent proxy is accepted, because it passes `isinstance` and forwards the attribute.
         raise ConfigurationError(
             f"another decorator hides the {mark.decorator} {name}: write @{mark.decorator} above all other decorators"
         )

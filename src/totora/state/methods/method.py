@@ -76,7 +76,8 @@ class Method(Generic[P, R]):
 
             This method exists because `help` shows signatures only for callable objects.
             """
-            # Replicas compare this text. A different text needs a new number in `rules.RULES`.
+            # This error can become a command's result, which replicas compare.
+            # So a change of its text needs a new feature level (`rules.RULES`).
             raise TypeError("'Method' object is not callable")
 
 

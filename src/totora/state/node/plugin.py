@@ -33,9 +33,9 @@ class NodeSide(Protocol):
 
     @property
     def runtime_kind(self) -> type[MachineRuntime]:
-        """The class that has the applier and the `optional_parts`.
+        """The class that applies the log to the state machine while the node runs, and owns the `optional_parts`.
 
-        A start creates it with an object of `local_kind`.
+        The node creates an instance when it starts, and passes it the instance of `local_kind`.
         """
         ...
 

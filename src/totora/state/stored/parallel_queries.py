@@ -74,7 +74,7 @@ class ParallelQueries(QueryScheduler):
 
 
 class _Source:
-    """The `QuerySource` of a stored machine."""
+    """Tells the query scheduler how to run the queries of an on-disk state machine. Implements `QuerySource`."""
 
     survives_restore = False
 
@@ -111,7 +111,10 @@ class _Source:
 
 
 class _Reading:
-    """The `Reading` of a stored machine, whose database itself keeps the state that a group of queries sees."""
+    """Runs one group of queries on an on-disk state machine. Implements `Reading`.
+
+    The state need not be copied, because the database itself keeps the version that these queries see.
+    """
 
     def __init__(self, data: StoredData, readers: Readers) -> None:
         self._data: Final = data

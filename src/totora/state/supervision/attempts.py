@@ -43,7 +43,10 @@ _CURRENT: Final = struct.Struct("<QQ112s")
 _ENDED: Final = struct.Struct("<QQQ")
 _NO_CALL: Final = bytes(16)
 _UNNAMED: Final = struct.pack("<QQ", 1, 0)
-"""The crash note which says that a short command may be running, without naming it."""
+"""The record in the crash file which says that some short command may be running, but not which one.
+
+The next start reads that file to find the call during which the process has died.
+"""
 
 
 def why_blocking(name: str) -> str:
@@ -79,7 +82,10 @@ class Attempts:
         self.largest: bytes | None = None
         self._largest_bytes = 0
         self._until_index: LogIndex = 0
-        """The file names the call with the largest changes (`largest`) at least until this entry is committed."""
+        """Until this entry is committed, a crash between calls is blamed on the call with the largest changes.
+
+        That call (`largest`) is the suspect, because appending its changes needs memory and disk space.
+        """
         self._idle = _NO_CALL
         """What the file that names the cause of a crash should contain while it has no call to name."""
         self._noted = _NO_CALL

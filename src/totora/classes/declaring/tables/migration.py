@@ -18,9 +18,9 @@ def migrate_rows(
 ) -> Steps[None]:
     """Call `migrate` with the key and value of each row that the table has now, unless it is deleted meanwhile.
 
-    After each call, the changed rows are encoded into the transaction's own copies of the tables. So memory does not
-    grow with decoded values, and no result depends on where a step ends. The copies replace the stored rows after the
-    last call.
+    After each call, the changed rows are encoded into the transaction's own copies of the tables. So decoded values do
+    not pile up in memory, and the result does not depend on where this generator pauses. The copies replace the stored
+    rows after the last call.
     """
 
     def migrate_row(key: Any) -> None:

@@ -20,7 +20,10 @@ The number is limited, because each call encodes them all again.
 
 
 class _Read(NamedTuple):
-    """A value, with its content and its row when it was read or stored."""
+    """A decoded value that the program holds outside of a transaction, with what is needed to notice changes.
+
+    content, row: its encoded content and its stored row, at the time when it was last read or stored.
+    """
 
     value: Any
     content: bytes | None
@@ -60,7 +63,10 @@ class Attached:
         return self._reads[key].value
 
     def assigned(self, key: Any, value: Any) -> None:
-        """Record that a row was assigned. Its value stays attached only if that same object was assigned."""
+        """Record that a row was assigned.
+
+        The object that was read from this row earlier is watched for changes only if it is the assigned value.
+        """
         read = self._reads.pop(key, None)
         if read is not None and read.value is value:
             self._attach(key, value)

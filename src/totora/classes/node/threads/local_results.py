@@ -115,7 +115,7 @@ class LocalResults:
             return self._has_passive_result(command) and all(map(_is_passive_error, outcome.results.raised))
         if type(outcome) is msgspec.Raw:
             return self._has_passive_result(command)
-        # A typed result may name any class. All other outcomes are not encoded.
+        # A `TypedResult` carries its own types, which may be the user's classes. Other outcomes need no decoding.
         return type(outcome) is not TypedResult
 
     def _has_passive_result(self, command: object) -> bool:
@@ -134,7 +134,8 @@ class LocalResults:
                 self._start(group)
 
     def _start(self, group: _Group) -> None:
-        # The event loop waits a moment for each group, so it starts only one in each iteration.
+        # Starting to decode a group of results blocks the event loop briefly, while it waits for the thread.
+        # So start at most one group in each iteration of the loop.
         self._is_pausing = True
         self._clock.call_soon(partial(self._supervisor.guard, self._resume))
         call = SupervisedCall(self._supervisor)

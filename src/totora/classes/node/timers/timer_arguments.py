@@ -32,7 +32,10 @@ Due: TypeAlias = list[tuple[int, str]]
 
 
 class _Timer(NamedTuple):
-    """A due timer whose arguments are to be checked. Its `call` has the form of this release."""
+    """A due timer whose arguments are to be checked.
+
+    call: its encoded command and arguments, converted to the types of the running release.
+    """
 
     id: int
     due_ns: int
@@ -41,12 +44,12 @@ class _Timer(NamedTuple):
 
 
 class _Check:
-    """A task that checks the arguments of several timers.
+    """A task that decodes the arguments of several timers, to see whether the user's code rejects or changes them.
 
     Its thread writes the attributes, and the event loop may read them at any time.
 
-    begin_ns: it begins further timers only for this time, so that each has the whole time limit.
-    verdicts: for each timer that it has checked, why that must be set aside, or None if it may run.
+    begin_ns: after this duration, the task begins no further timer, so that each has the whole time limit.
+    verdicts: for each checked timer, the problem that keeps it from running, or None if it may run.
     """
 
     def __init__(self, timers: list[_Timer], clock: Clock, begin_ns: int) -> None:
@@ -63,11 +66,12 @@ class _Check:
                 return
             self._current = timer, now_ns
             problem = None
-            # If memory is short, the command fails when it decodes the same arguments.
+            # A MemoryError is no fault of the arguments, so let the timer run.
+            # If memory stays short, its command fails when it decodes them.
             with suppress(MemoryError):
                 problem = problem_in(timer.id, timer.command, timer.call)
             if HERE.call.is_expired:
-                # The check was abandoned. Its verdict is dropped, because it may only describe that interruption.
+                # The check was interrupted, so drop `problem`: it may describe the interruption, not the arguments.
                 return
             self.verdicts[timer] = problem
 
@@ -103,9 +107,9 @@ class TimerArguments:
         self._stuck_ns: Final = min(STUCK_NS_MAX, self._limit_ns // 4)
         self._running: Final[list[_Check]] = []
         self._verdicts: dict[_Timer, str | None] = {}
-        """The problems that finished background checks have found in timers' arguments, for the next `checked`.
+        """The results of finished background checks of timers' arguments, kept until the next call of `checked`.
 
-        None stands for a timer that need not be set aside.
+        Each is the problem that keeps the timer from running, or None if it may run.
         """
         self.problems: dict[int, str] = {}
 
@@ -144,7 +148,8 @@ class TimerArguments:
 
     def _to_check(self, due: Due) -> list[_Timer]:
         executor = self._context.engine.executor
-        if executor is None or not executor.is_active:  # If every node executes timers, none is set aside.
+        # A timer with bad arguments is kept from running only if the leader alone executes commands.
+        if executor is None or not executor.is_active:
             return []
         program = self._program
         pauses = self._pauses
@@ -155,15 +160,17 @@ class TimerArguments:
         for id, command in due:
             if command not in commands or id in pauses.timed_out:
                 continue
-            with suppress(Mismatch):  # A timer whose types do not match is set aside anyway.
+            # A timer whose stored types do not match this release will not run anyway, so it needs no check.
+            with suppress(Mismatch):
                 call, _ = program.timer_types.read(id, program.timers.calls[id], program.interface)
                 timers.append(_Timer(id, dues[id], command, call))
         return timers
 
     def _covered_by(self, verdicts: dict[_Timer, str | None], timers: list[_Timer], due: Due) -> Due:
-        """Return the due timers before the first one that lacks its verdict, and update `problems`.
+        """Return the due timers up to, but without, the first one that still needs a check, and update `problems`.
 
-        A verdict counts only for the same call, because a repeating timer may have got other arguments meanwhile.
+        The result of a check counts only for the same call, because a repeating timer may have got other arguments
+        meanwhile.
         """
         missing = {timer.id for timer in timers if timer not in verdicts}
         self.problems = {timer.id: problem for timer in timers if (problem := verdicts.get(timer))}

@@ -54,9 +54,10 @@ There are several only if the rows are older than the index.
 
 
 class Source(ABC):
-    """The records of one object or attribute.
+    """An object or attribute, viewed as key-value records that can be exported and imported.
 
-    name: the object, and the first name of the attribute. It is the same in all versions of a program.
+    name: the name of the object, and that of the attribute before any renaming. It is the same in all versions of a
+        program.
     attribute: the name of the attribute in this program, or None if the source is a whole object.
     key_hint, value_hint: the types. `key_hint` is None if there is only one record, or each value is its own key.
     """
@@ -114,7 +115,10 @@ class Source(ABC):
         return None
 
     def _strict(self, version: int) -> ToStored:
-        """Return a translation of values that raises VersionTooNew if programs of this version cannot read one."""
+        """Return a function that converts a value to the stored form of this program version.
+
+        The function raises VersionTooNew for a value that programs of this version could not read.
+        """
         if version not in self._translations:
             self._translations[version] = ToStored(self.schema, version, is_strict=True)
         return self._translations[version]
@@ -136,7 +140,10 @@ class Source(ABC):
         """
 
     def expectation(self, value: bytes, version: int) -> bytes:
-        """Convert a stored value into the form in which an import expects it, so that all replicas can compare it."""
+        """Encode the value that an import or undo expects a record to have, for its check for conflicts.
+
+        The result has the form of this program version, so that replicas which still run that version can compare it.
+        """
         return value
 
     def are_equal(self, one: bytes | None, other: bytes | None, version: int) -> bool:
@@ -212,7 +219,8 @@ class RowSource(Source):
             return None
         if why := super().waits_for(version, latest):
             return why
-        # An added attribute has no version. But no command may change it before the new version is in force.
+        # Attributes do not declare which version has added them.
+        # But a new one keeps its initial value until that version is active, so an unchanged one may be new.
         if self.is_unused:
             return "it is unused, so the previous version may not have it"
         return None
@@ -292,7 +300,7 @@ class RowSource(Source):
         return partial(self._put, *self.new_row(record, version))
 
     def _put(self, key: Any, row: bytes) -> None:
-        # This node has encoded the row itself, so its bytes may differ from those of other replicas.
+        # Stop assuming that all replicas have byte-identical rows, because each encodes this row by itself.
         group_of(self.store.replica).database.equal_rows.end()
         self.store.rows.put(key, row)
 
@@ -314,7 +322,10 @@ def _shallow(value: bytes) -> bytes:
 
 
 class _ValueSource(Source):
-    """An object whose values are encoded by its callers. So all replicas have the same bytes."""
+    """The records of a `Dict`, `Set` or `Counter`.
+
+    All replicas have the same bytes, because callers encode the values, and a counter is a plain integer.
+    """
 
     @cached_property
     def _codec(self) -> EntryCodec[Any]:

@@ -50,9 +50,9 @@ class OwnData(Protocol):
         ...
 
     def continue_after(self, pieces: Iterator[bytes]) -> None:
-        """Keep the machine's data instead of restoring a saved state that it already includes.
+        """Keep the machine's data on disk, because it is at least as recent as this snapshot or checkpoint.
 
-        Only the first part of the saved state is read.
+        Call this in place of a restore. Only the first item of `pieces` is read.
         """
         ...
 
@@ -167,7 +167,8 @@ def with_audit(
         quarantine = (
             quarantine or "its checkpoint is lost, and its snapshot has the state from before a repair"
         )
-    # Without a saved state, the whole log is executed and compared again, so earlier findings no longer apply.
+    # Without a saved state, the node rebuilds its state from the whole log, and compares it again.
+    # So the differences from other replicas that it has recorded earlier no longer apply.
     if not (snapshots or checkpoints or has_data):
         audit = Audit(program=audit.program)
     # The only member of a cluster is never quarantined, because no other member could repair it.
@@ -245,8 +246,9 @@ class Restorer:
         except Exception:
             if own is None or own is newest:
                 raise
-            # After a rollback of an upgrade, the previous program continues from its own last checkpoint. A quarantined
-            # checkpoint does not count as skipped, because its state was never the acknowledged one.
+            # The newest checkpoint is from another program and cannot be restored, as after a rolled-back upgrade.
+            # Continue from this program's own checkpoint. The replay must then agree with the skipped one, unless that
+            # was quarantined, because then its state was never the acknowledged one.
             skipped = newest.checkpoint if newest.label.quarantine is None else None
             return Origin(self._restore(own.checkpoint), own.label, former, skipped=skipped)
 

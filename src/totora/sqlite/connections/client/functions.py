@@ -57,7 +57,8 @@ class Functions:
     def add_function(self, name: str, arguments: int) -> None:
         counts = (count for known, count in _functions_of_sqlite() if known == name.lower())
         is_of_sqlite = any(count == arguments or min(count, arguments) < 0 for count in counts)
-        # Libraries register a function that some builds lack, whether they use it or not. `guarded` refuses each use.
+        # Replacing a built-in function is refused, unless some builds of SQLite lack it.
+        # Libraries register such functions even if they never call them, so only a use fails (see `guarded`).
         self._add("function", name, is_of_sqlite and not _OF_OTHER_BUILDS.fullmatch(name.lower()))
 
     def add_collation(self, name: str) -> None:
@@ -75,7 +76,8 @@ class Functions:
 
         Only functions that a node may have are listed, because SQLite itself refuses the others.
         """
-        # The node must refuse a null character, as `sqlite3` does. The space keeps it from beginning a separator.
+        # The separators `WITH_FLAG` and `WITHOUT` begin with a null character.
+        # Add a space after any in the user's SQL, so that the node sees no separator, and refuses it like `sqlite3`.
         own = text.replace("\0", "\0 ")
         if self._pragmas.flags and not only_reads(statement_of(text)):
             own = WITH_FLAG.join((own, *self._pragmas.flags))

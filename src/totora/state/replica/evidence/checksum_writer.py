@@ -42,8 +42,9 @@ class ChecksumWriter:
         self._results_ns = self._point_ns = FAR_NS
         self._results_index: LogIndex = 0
         self._point_index: LogIndex = 0
-        """The entry up to which digests of results are requested, and the entry after which the states are to be
-        compared.
+        """The index after which the replicas should compare the checksums of their states.
+
+        Likewise, `_results_index` is the index up to which the digests of command results should be logged.
         """
         self._written: tuple[Term, LogIndex] = 0, 0
 
@@ -82,7 +83,9 @@ class ChecksumWriter:
         """Have all replicas compare their states after this committed entry."""
         if self._local.takes_snapshots:
             last_index = self._context.raft.commit_index
-            if not self._local.is_in_memory:  # The log may end with a point that was skipped during a replay.
+            # With data on disk, a replay may have skipped a comparison of states at the very end of the log.
+            # Allow one index more, so that a new comparison can follow it.
+            if not self._local.is_in_memory:
                 last_index += 1
             self._point_index = max(self._point_index, min(index, last_index))
             self._on_work()
@@ -107,10 +110,14 @@ class ChecksumWriter:
 
     @property
     def has_work(self) -> bool:
-        """Whether this node leads, and a checksum entry is due or becomes due without `on_work`."""
+        """Whether this node leads, and must keep checking for a checksum entry to append.
+
+        That is so if one is due, or may become due without a call of the `on_work` callback.
+        """
         if self._context.raft.role_name != "leader":
             return False
-        # After a restore of an older state, the node executes requested commands and passes comparison points again.
+        # After restoring an older state, the node applies entries again.
+        # That can make a checksum entry due without a new request.
         is_catching_up = self._progress.applied_index < self._progress.former_index
         return is_catching_up or self._is_due
 

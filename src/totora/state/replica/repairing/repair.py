@@ -54,17 +54,17 @@ STALL_FACTOR_MAX: Final = 16
 
 
 class Need(NamedTuple):
-    """What a repair must know about the state that it replaces.
+    """What a repair must know about this node's old state, which it replaces with that of another member.
 
-    was_served: callers have seen it. Otherwise only its replay may be wrong, so the node can still go back to an
-        earlier program.
-    needs_copy: it is only replaced if its copy succeeds. This is False if it is empty, or this program cannot use or
-        save it.
-    is_routine: ordinary deploys need this repair, so later ones may displace its copy (`replaced`).
-    kept_index: it is original up to this entry, so the snapshots up to there stay in use.
-    may_stop: the node must not continue with it, so an error of the restore stops the node.
-    refusal: the node then stops with this, if this program cannot read the member's state. If it is None, the node
-        stops with the error of the restore.
+    was_served: whether callers have seen the old state. Otherwise only a replay of the log may be wrong, so the node
+        can still go back to an earlier program.
+    needs_copy: whether the repair fails unless it can first save a copy of the old state. This is False if that state
+        is empty, or this program cannot use or save it.
+    is_routine: whether ordinary deploys need this repair. Later repairs may then delete the copy (`replaced`).
+    kept_index: up to this entry, commands have had their original effects, so the snapshots up to there stay in use.
+    may_stop: whether the node must not continue with the old state, so that a failed restore stops the node.
+    refusal: the error with which the node then stops, if this program cannot read the member's state. If it is None,
+        the node stops with the error of the restore.
     """
 
     claim: Claim
@@ -77,7 +77,7 @@ class Need(NamedTuple):
 
 
 class Judge(Protocol):
-    """What the repairs need of the `Auditor`."""
+    """The interface through which repairs use the `Auditor`, which decides whether this node's state is right."""
 
     @property
     def awaits_skipped(self) -> bool: ...
@@ -148,9 +148,10 @@ class _Fetching:
 
 @dataclass(slots=True)
 class _Continuing:
-    """The stage of a repair in which a node that has stopped applying is to go on with its own rows.
+    """The stage of a repair in which a node waits for permission to keep its own data.
 
-    It has saved them in the file `path`, and asks the leader for the entry that allows this.
+    The node has stopped at an entry for which it cannot reproduce the leader's result. It has saved its rows in the
+    file `path`, and asks the leader to append an entry that lets it continue with them.
     """
 
     plan: _Plan
@@ -278,9 +279,9 @@ class Repair:
 
     @property
     def chosen_halt(self) -> Halt | None:
-        """The entry at which the repair's source has stopped applying, if an operator lets it keep its rows, or None.
+        """The entry that the repair's source could not reproduce, if an operator has chosen its data anyway, or None.
 
-        The node tells the other members of it.
+        The source has stopped applying the log at that entry. This node tells the other members of the choice.
         """
         if isinstance(self._stage, _Fetching | _Continuing) and self._earlier_release is None:
             return self._stage.plan.halt
@@ -288,9 +289,10 @@ class Repair:
 
     @property
     def _earlier_release(self) -> str | None:
-        """A sentence about a member too old to let nodes that have stopped applying keep their own rows, or None.
+        """A message that names a member whose totora is too old for a repair that keeps local data, or None.
 
-        Release 0.9.0 stops with an error if it is told to continue after the entry at which it has stopped.
+        Such a repair lets a node continue with its own rows after an entry that it could not reproduce. Release 0.9.0
+        stops with an error if it is told to do that.
         """
         rules = self._context.raft.rules_known
         earlier = [peer for peer in self._reports.peers if rules[peer] < Rule.OWN_OUTCOMES]
@@ -425,10 +427,14 @@ class Repair:
     # -- the stages
 
     def begin_continuing(self) -> None:
-        """Begin a repair that lets this node, which has stopped applying, go on with its rows, as an operator chose."""
+        """Begin a repair in which this node keeps its own data, because an operator has chosen that data.
+
+        The node has stopped applying the log at an entry for which it cannot reproduce the leader's result.
+        """
         if not self.is_running:
             self._begin(self._context.raft.id, Need(Claim("contradicted")), halt_of(self._judge.report()))
-            self.review()  # If the repair must be refused, do so before it leaves a file.
+            # Check at once whether the repair must be refused, before it writes a copy of the state to disk.
+            self.review()
 
     def continued(
         self,
@@ -436,7 +442,9 @@ class Repair:
         recounted: tuple[LogIndex, ...],
         to_check: tuple[LogIndex, LogIndex],
     ) -> None:
-        """Finish the repair of a node that had stopped applying, now that an entry has let it go on with its rows.
+        """Finish a repair in which this node keeps its own data, although it could not reproduce an entry.
+
+        Call this when a later entry has allowed the node to resume applying the log.
 
         `RepairStatus` describes the arguments.
         """
@@ -481,7 +489,8 @@ class Repair:
             elif plan.halt is not None and plan.copy_name is not None:
                 self._stage = _Continuing(plan, self.replaced.add(plan.copy_name))
             else:
-                # The index is 0 if the first entry has failed, but a wanted index of 0 would ask for nothing.
+                # Ask for a checkpoint at index 1 or later, because a `wanted_index` of 0 means that none is wanted.
+                # `index` is 0 if this node could not even apply the first entry.
                 self._stage = _Fetching(plan, max(index, 1))
 
         label = Label(context.program, changed_index=self._checkpoints.changed_index)
@@ -521,9 +530,10 @@ class Repair:
             stage.plan.halt, stage.wanted_index = halt, max(stage.wanted_index, halt.index)
 
     def _is_chosen(self, plan: _Plan) -> bool:
-        """Whether an operator lets the source, which has stopped applying entries, go on with its own rows.
+        """Whether an operator has chosen the data of a source that has stopped at an entry which it cannot reproduce.
 
-        The operator has either named it, or it belongs to a majority that has stopped at the same entry.
+        The operator's request has either named the source, or the source belongs to a majority that has stopped at the
+        same entry.
         """
         if (request := self._request) is None:
             return False
@@ -536,8 +546,8 @@ class Repair:
             self._context.saver.cancel()
         if not isinstance(stage, _Idle):
             self._audit.copied_from = stage.plan.copied_from
-            # A node that was about to continue keeps its copy, because the leader may still append the entry that
-            # changes its rows.
+            # Delete the saved copy of this node's state, unless the node has asked to continue with its own data.
+            # The leader may still append the entry that grants this, and that entry changes the node's rows.
             if (name := stage.plan.copy_name) is not None and not isinstance(stage, _Continuing):
                 self.replaced.discard(name)
         self._end(RepairFailed(why))
@@ -590,8 +600,8 @@ class Repair:
             self._stage = _Fetching(plan, context.snapshot_index)
             return
         self._stage = _Restoring(plan)
-        # The node can return to its copy only if no snapshot is newer, because the log may lack the entries between the
-        # two.
+        # If the restore fails, the node falls back to the saved copy of its own state.
+        # That works only if no snapshot is newer than the copy, because the log may lack the entries between the two.
         has_fallback = not plan.need.may_stop and index_of(plan.copy) >= context.snapshot_index
         fallback = plan.copy if has_fallback else None
         former_index = self._progress.applied_index if fallback is None else index_of(fallback)
@@ -639,9 +649,9 @@ class Repair:
         return None
 
     def _start_needs(self, plan: _Plan, checkpoint: Snapshot, *, has_fallback: bool) -> bool:
-        """Whether a start would need this download, whose restore has just failed."""
-        # A stored machine may have a part of the data now, with the index 0. A start without a saved state would take that
-        # for empty data, and execute the log on it.
+        """Whether a downloaded checkpoint must stay on disk for the next start, although its restore has failed."""
+        # The failed restore may have left an on-disk state machine with partial data and an applied index of 0.
+        # Without a snapshot or checkpoint, the next start would take that data for empty, and apply the log to it.
         if not self._local.is_in_memory and self._context.snapshot_index == 0:
             return True
         # The download has replaced any file with its index. If that was the last checkpoint of another program, the

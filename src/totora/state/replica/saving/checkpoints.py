@@ -118,9 +118,10 @@ class Checkpoints:
         self._batches = self._retry_ns = 0
         self._version = program_of(context.local.time.version)
         self._newest_version = self._version
-        """The program's version in `newest`, which is valid if `_own_label` is set.
+        """The program version of the state in the newest checkpoint. The value is valid only if `_own_label` is set.
 
-        It is compared separately, because a migration of data on disk does not count as an executed entry.
+        The index alone cannot show that the checkpoint is outdated, because a migration of data on disk does not count
+        as an executed entry.
         """
         self._is_waiting = False
         self._warning_limit = RateLimiter(WARN_EVERY_NS)
@@ -129,13 +130,16 @@ class Checkpoints:
         self._lossy_index: LogIndex = 0
         """The state after this entry could not be saved exactly, so it is not tried again."""
         self._cleared_index: LogIndex = 0
-        """The last snapshot for which `remove_overtaken` has removed the checkpoints."""
+        """The index of the latest snapshot for which `remove_overtaken` has deleted the obsolete checkpoints."""
         is_watched = opened.origin.replay is None and context.program != LIBRARY_ONLY
         self._has_all_data = context.local.watch_completeness() if is_watched else lambda: False
 
     @property
     def changed_index(self) -> LogIndex:
-        """The end of the log when this program replaced another one, or `JOINED` if the node has joined later."""
+        """The last index of the log at the time when this node switched from another program to the present one.
+
+        The value is `JOINED` if the node has joined its cluster with the present program.
+        """
         return JOINED if self._context.engine.has_joined else self._changed_index
 
     @property
@@ -173,7 +177,10 @@ class Checkpoints:
         )
 
     def _is_complete(self) -> bool:
-        """Whether a checkpoint is known to restore all data. That of a custom state machine is not."""
+        """Whether restoring a checkpoint is known to bring back all data of the state.
+
+        For a user's own state machine, that is never known.
+        """
         if self._context.saver.changes:
             return False
         return self._context.program == LIBRARY_ONLY or self._has_all_data()
@@ -346,7 +353,8 @@ class Checkpoints:
             clock, saver = self._context.clock, self._context.saver
             until_ns = clock.now_ns() + STOP_NS
             await self._context.wait(self.take, STOP_NS)
-            if self._saved_label is None and not saver.is_busy:  # The first attempt has called `save_again`.
+            # Save once more if the first attempt has asked for that with `save_again`.
+            if self._saved_label is None and not saver.is_busy:
                 await self._context.wait(self.take, until_ns - clock.now_ns())
             if saver.is_busy:
                 cause = f"it took more than {STOP_NS / 1e9:.0f} s while the node was stopping"
