@@ -26,8 +26,8 @@ Page: TypeAlias = tuple[int, tuple[bytes, ...]]
 
 def feed_of(replica: Replicated, log: EventLog) -> Feed:
     """Return the feed for these events of an object. Call this only on the event loop of its node or client."""
-    # Feeds are keyed by the clock, which is new for each start of a node. The caller would not do, because in the
-    # simulator one caller stands for all nodes.
+    # Each start of a node needs its own feed. The node's clock object serves as the key, because it is new each time.
+    # The `Caller` object would not do, because in the simulator all nodes share one.
     own, key = binding_of(replica), (attached_caller(replica).clock, log)
     if key not in own.feeds:
         own.feeds[key] = Feed(object_name(replica), state_of(type(replica)).attributes[log.attribute].stored)

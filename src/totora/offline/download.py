@@ -103,12 +103,13 @@ async def back_up(
     refusal: Unconfirmed | None = None
     expected: dict[Address, int] = dict.fromkeys(addresses, Agreement.EQUAL)
     try:
-        # A node is passed over while the data of another may be confirmed better. Each refusal lowers the agreement
-        # that is expected of that node, so the loop ends.
+        # Look for the node whose data the other members confirm best.
+        # `expected` has the best `Agreement` that each node may still offer.
+        # A node refuses if it offers less than another one might. That lowers its value there, so the loop ends.
         while expected:
             address = max(expected, key=expected.__getitem__)
-            # With `salvage`, do not pass over the first node for one with better confirmed data, because it has the
-            # most entries.
+            # With `salvage`, the nodes are tried in their given order, because the first has the most entries.
+            # So it does not matter whether the data of another node is confirmed better.
             others = (each for other, each in expected.items() if other != address and not salvage)
             wanted = max([needs, *others])
             try:
@@ -199,7 +200,8 @@ class _Copy:
         if started.agreement:
             return started
         is_on_disk = started.starts_at_checkpoint or bool(started.warning)
-        # An earlier release shows whether its machine is on disk only in the answer to a request without `history`.
+        # Find out whether this node of an earlier release keeps its state on disk or in memory.
+        # Its answer shows that only if the request does not set `history`, so ask again without it.
         if request.history and started.checkpoint and not is_on_disk:
             later = await self._ask(BackupStarted, replace(request, request_id=self._next(), history=False))
             is_on_disk = later.starts_at_checkpoint

@@ -314,9 +314,10 @@ def _parts_read(schema: Schema, member: Record | Compound, data: bytes) -> list[
 def without_ignored(schema: Schema, version: int, *, drops_fields: bool = False) -> Schema:
     """Return a schema without the fields that were added after `version`, if programs of that version ignore them.
 
-    A `Fitting` from the result leaves the values of these fields as they are.
+    A conversion (`Fitting`) with the result as its source does not know these fields, and so leaves their values alone.
 
-    drops_fields: they also ignore those of a record that forbids unknown fields, as they do in a snapshot.
+    drops_fields: also leave out the added fields of a record that forbids unknown fields. Programs ignore even those
+        when they read a snapshot.
     """
     records = (
         record
@@ -328,7 +329,10 @@ def without_ignored(schema: Schema, version: int, *, drops_fields: bool = False)
 
 
 def shared_part(former: Schema, now: Schema) -> Schema:
-    """Return the former type without the fields that the new one lacks, so that a `Fitting` leaves them as they are."""
+    """Return the schema `former` with only the fields that `now` has too.
+
+    A conversion (`Fitting`) with the result as its source leaves the values of the other fields as they are.
+    """
     dropped = SchemaComparison(former, now, Use.STATE).dropped
     records = (
         replace(

@@ -58,7 +58,7 @@ def copying_result(
     def run(*values: Any) -> Any:
         result = function(*values)
         try:
-            # The answer of a transactional query is only sent, so it needs no decoded copy.
+            # The result of a client's transactional query only goes over the network, so it need not be decoded again.
             may_stay_encoded = HERE.call.is_for_client and HERE.call.transaction is not None
             if may_stay_encoded and result is not None and is_exact(result):
                 return msgspec.Raw(encode(result))

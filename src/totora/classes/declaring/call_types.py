@@ -114,8 +114,8 @@ class CallType:
         if is_transactional:
             return in_transaction(function, self.method.function, writes=changes)
         if changes and function is only_finished:
-            # No wrapper reads this result. The applier and `StoredCalls.start` check it, which saves a call for each
-            # command.
+            # The only wrapper would check that the result is no coroutine or generator.
+            # The applier and `StoredCalls.start` check that too, so omitting it saves a function call for each command.
             return unchecked
         return function
 
@@ -132,7 +132,10 @@ def _first_step(steps: Callable[..., Steps[Any]]) -> Callable[..., Any]:
 
 
 def _with_added_fields(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Wrap a command so that the records in its arguments have their added fields, like those in a restored state."""
+    """Wrap a command so that unset fields with `added=` get their defaults in the records among its arguments.
+
+    Those records then look like the ones that are restored from a snapshot.
+    """
 
     def run(replica: Replicated, *values: Any) -> Any:
         set_added_fields(values)

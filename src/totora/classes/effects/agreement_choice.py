@@ -44,9 +44,9 @@ class DueTypes:
         self._agreed: Mapping[Name, Agreed] | None = None
         self._version = 0
         self._are_due = False
-        """The cached result of `are_due`, assuming that all members have the types of this program.
+        """Whether the leader would have to log changes of stored types, if all members had this program's types.
 
-        It is valid for the types `_agreed` and the version `_version`.
+        This is a cache for `are_due`. It is valid for the logged types `_agreed` and the version `_version`.
         """
 
     def are_due(self, version: int) -> bool:

@@ -74,7 +74,8 @@ class EffectsApplier:
         Raises `steps.Unfinished` with the remaining work if they are too many for one step.
         """
         changes = effects.changes
-        # If the database has observers, this release may have to check the written rows, which takes further steps.
+        # Observers of the database check that this release can use newly written rows.
+        # That check takes further steps, so it rules out the fast paths below.
         is_one_step = not self._database.observers
         # This is a fast path for the usual command, which only writes rows of one attribute.
         if is_one_step and len(changes) == 1 and type(changes[0]) is RowsWritten:

@@ -159,7 +159,8 @@ def _write_rows(
     encoded = [(draft, list(written[number].items())) for number, draft in drafts.items()]
     if (fields := state.hidden_fields()) is not None:
         fields.complete(encoded)
-    # Delete rows only now. `complete` would otherwise report the new rows as possible copies of the deleted ones.
+    # Delete rows only after `complete`, which preserves the fields that one of the running releases lacks.
+    # It would otherwise suspect the new rows of being copies of the deleted ones that have lost such fields.
     for draft, key in deleted:
         if draft.has(key):
             draft.remove(key)

@@ -23,7 +23,8 @@ def has_same_items(part: Part, former: Part, was_read: Callable[[Part], bool]) -
             return False
         if was_read(new):
             return new.value is old.value
-        # An equal new record counts as a copy only if the old item has left the list, and has not merely moved.
+        # The command has put a newly built record at this position.
+        # It is a copy of the old item only if their known fields are equal, and that item is now nowhere in the list.
         return old in dropped and new.known() == old.known()
 
     if not (part.is_sequence and former.is_sequence):

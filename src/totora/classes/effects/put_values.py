@@ -24,9 +24,9 @@ class PutFitting(Fitting):
         removed = {name for each in agreed.records for name, _ in each.removed}
         source = without_removed(written, agreed, kept=names - removed)
         found = SchemaComparison(written, agreed, Use.STATE)
-        # A caller omits the defaults of fields with a version, and a struct may omit all defaults. They are written out
-        # if the agreed type has other defaults. They are also written if the agreed type omits none, because a later
-        # release may then change them.
+        # A caller's encoding omits the defaults of fields that a version has added, and a struct may omit all defaults.
+        # Readers would fill in their own, so the caller's are written out if the log's type (`agreed`) has other ones.
+        # They are also written out if the log's type omits no defaults, because a later release may then change them.
         filled = {
             old
             for old, new in found.compared
@@ -49,7 +49,8 @@ class PutFitting(Fitting):
 def lacked_fields(known: Schema, stored: Schema, version: int) -> set[tuple[str, str]]:
     """Return the fields of the type `stored` that the type `known` lacks, each with the name of its class.
 
-    Unlike in `Matching.lacked`, a removed field counts too while its removal is not in force.
+    A field that `known` declares as removed counts too, if that removal takes effect only after `version`.
+    `Matching.lacked` alone would leave it out.
     """
     records = (
         replace(each, removed=tuple(one for one in each.removed if one[1] <= version))

@@ -65,8 +65,8 @@ def prepare_restored(name: str, replica: Replicated, stored: Set[str], uncompare
         own.changed_by_prepare = sorted(changed or touched)
         own.uncompared |= changed
     else:
-        # Equal values are put back too, because attributes may share objects. Attributes that a snapshot cannot restore
-        # exactly need what `prepare()` did.
+        # Undo what `prepare()` did to the stored attributes, even to equal ones, because they may share objects.
+        # The exception is an attribute that a snapshot cannot restore exactly, which needs the work of `prepare()`.
         exact = stored - {each for _, each in capture.lost}
         names = [each.name for each in attributes if each.stored in exact]
         original.apply(names)
@@ -96,7 +96,10 @@ def _parts(capture: Capture) -> list[bytes]:
 
 
 def _by_attribute(parts: list[bytes]) -> set[tuple[str, object]]:
-    """Return the values and the single corrections in a snapshot, each with the stored name of its attribute."""
+    """Return the contents of a snapshot as pairs of an attribute's stored name and a value or a correction.
+
+    A correction records what decoding alone would not restore, for example that two references share one object.
+    """
     found: set[tuple[str, object]] = set()
     for part in parts:
         if (name := PART.decode(part)[1]).startswith(PREFIX):

@@ -15,7 +15,9 @@ from ..transactions.running import running_here
 from .queues import Queue
 
 RETURNS_MAX: Final = 5
-"""How often a job may come back without that counting as a delivery, and may return to the front of its queue.
+"""How often workers may decline a job, or fail to receive it, before that counts as a delivery.
+
+An unfinished job also returns to the front of its queue only this often, and then goes to the end.
 
 A different number would change the effect of entries, and so needs a new feature level.
 """
@@ -72,7 +74,7 @@ class Endings(Replicated):
         return True
 
     def lets_others_pass(self, job: int) -> bool:
-        """Whether a job has returned so often that it goes to the end of the queue."""
+        """Whether a job has come back unfinished so often that it goes to the end of the queue, not to the front."""
         if not _is_in_force() or self.returns.get(job, 0) + self.queue.jobs[job].deliveries <= RETURNS_MAX:
             return False
         self.is_used = True

@@ -30,13 +30,19 @@ from ..values.layout import layout_of
 from ..values.stored_fields import is_changed
 
 _PREFIX: Final = "="
-"""The prefix of the attribute name that holds the footer. As with corrections, earlier releases ignore that part."""
+"""The prefix that marks a snapshot part as the footer.
+
+The footer's text is stored in place of an attribute name, so that earlier releases ignore the part.
+"""
 
 _DECODE: Final = msgspec.json.Decoder(tuple[int, dict[str, int]]).decode
 
 
 def footer_of(capture: Capture, program: int) -> list[bytes]:
-    """Build the footer of a snapshot whose parts are all verified. There is none without objects of the user.
+    """Build the last part of a snapshot, which holds the state's checksums and identifies the program.
+
+    All other parts of `capture` must be verified first. The list is empty if all objects are ready-made ones, such as
+    `Dict`.
 
     program: the fingerprint of the program.
     """
@@ -107,8 +113,8 @@ def check_restored(
     if writer == program:
         return changed_since(objects, last_part) if runs_code else []
     if first_part is not None:
-        # Skip attributes whose recursive field was removed. Release 0.3.0 added the values below it to the checksums of
-        # the other fields.
+        # Skip the attributes whose type was recursive in the snapshot, but has lost its recursive field.
+        # Release 0.3.0 included the nested records in the checksums of the other fields, so those would differ now.
         prefixes = tuple(label + end for label in formerly_recursive(first_part, objects) for end in ".[")
         saved = {name: checksum for name, checksum in saved.items() if not name.startswith(prefixes)}
     if not runs_code:
@@ -161,9 +167,9 @@ def _with_hashed_records(
 
 
 def _with_merged_keys(objects: Mapping[str, Replicated]) -> Iterator[str]:
-    """Yield the attributes in which decoding merges keys or members of sets, among those with checksums of bytes.
+    """Yield the attributes that lose items in decoding, because distinct stored keys or set members become equal.
 
-    Such checksums cannot show that change.
+    Only attributes whose checksums cover the encoded bytes are examined, because such checksums cannot show that loss.
     """
     extents = extents_of(objects)
     for name, replica in objects.items():

@@ -311,10 +311,11 @@ class TypeAgreed(_Change, tag=30):
 
 
 class CopyBegun(_Change, tag=31):
-    """Begins the copy that gives all replicas the same bytes before the log first lists the program's objects.
+    """Announces that the leader will copy all its rows into the log, so that all replicas have its bytes.
 
-    No rows count as equal any more. The replicas compare their values, and the leader then appends all its rows as row
-    ranges.
+    The copy precedes the first catalog, the log's list of the program's objects and types. From this change on, no rows
+    are assumed to be equal on all replicas. The replicas compare their values, and the leader then appends its rows as
+    `RowRange` items.
     """
 
 

@@ -300,9 +300,10 @@ class Database:
         return {name: self.views[name] for name in names if self._has_view(name)} | self._copies
 
     def _resume_copy(self, name: Name) -> None:
-        """Create a table for the leader's copied rows of an attribute that this release cannot hold, if it is missing.
+        """Make sure that `_copies` has a table for the rows of this attribute that the leader copies into the log.
 
-        `CopyBegun` creates that table, but the node may have restored a snapshot from after that change.
+        Such a table is needed only if this release lacks the attribute, or stores it with another type of key.
+        `CopyBegun` creates it, but the node may have restored a snapshot from after that change.
         """
         if (agreed := self.agreed.get(name)) and agreed.required and not self._has_view(name):
             self._copies.setdefault(name, StoredTable(Rows(), self._key_class(name)))
@@ -369,7 +370,8 @@ class Database:
         """
         name = change.owner, change.attribute
         if agreed is not None and not (agreed.is_table or agreed.is_split):
-            # This write serves as the copy of a single-row attribute, because the leader sends no row range after it.
+            # While the leader copies its rows into the log, it skips a single-row attribute that a command has written.
+            # So this write must be kept as the copy of that attribute.
             self._resume_copy(name)
         if name in self._copies:
             _write(self._copies[name], change, agreed)
@@ -411,7 +413,8 @@ class Database:
         if (copy := self._copies.get(name)) is not None and copy.is_table == change.is_table:
             _replace(copy, change)
         if table is not None and (copy is not None or change.is_table != table.is_table):
-            # The release of the leader has one row where this one has a table, or the reverse.
+            # The leader's release stores this attribute as one value and this release as a table, or the reverse.
+            # So this node's bytes cannot count as equal to the leader's.
             self.equal_rows.forget(name)
             return False
         self.equal_rows.add_range(name, change.start, change.stop)

@@ -44,9 +44,9 @@ class LocalTransaction(Transaction):
         self.effects.append(partial(effect, *values))
 
     def encoded(self) -> list[tuple[Draft, Encoded]]:
-        """Encode and check the rows, and refuse the additions of a version that is not in force.
+        """Encode and check the rows, and refuse data that needs a later program version than the cluster uses.
 
-        A leader does that with the types in its log, which this transaction does not have.
+        A leader finds such data with the types in its log. This transaction has no log, so it calls `group.restrict`.
         """
         encoded = super().encoded()
         restrict = None if self.group is None else self.group.restrict

@@ -121,8 +121,8 @@ async def running_member(
         bind=bind,
         tls=configuration.tls,
         settings=configuration.settings,
-        # A node that is given `ports` permits unencrypted traffic. That is intended here: the default URLs are on
-        # loopback, so the operator has chosen http for any other.
+        # Passing `ports` also turns off the node's refusal of unencrypted traffic, which is intended here.
+        # The default URLs are on loopback, so any other http URL is the operator's own choice.
         ports=partial(node_ports, data, configuration.tls, other_binds, files_to_hide(data)),
     )
     server = serve(

@@ -18,8 +18,10 @@ THREADS_S: Final = 2.0
 _MESSAGE: Final = b"totora: ends without waiting for the threads that still run\n"
 
 is_limited: Final = threading.Event()
-"""Whether `note_exit` limits the wait for the user's threads. It is set when a node runs a leader task, whose threads
-have had their time to end by then.
+"""Whether the process exits after `THREADS_S` even if threads of the user still run; see `note_exit`.
+
+The flag is set if the node has a leader task, which is code of the user that runs while the node leads. The threads of
+that task have already had their time to end when the process exits.
 """
 
 

@@ -31,8 +31,9 @@ KEY_READS_MAX: Final = 128
 """Maximum number of requests in one call of `Store.read_keys`."""
 
 RESERVE_MORE: Final = -1
-"""The code of an answer if the result is larger than its sender has reserved. Nothing has changed, and the text
-is the size.
+"""The error code for a request whose result needs more memory than its sender has reserved.
+
+The request has had no effect, and the text of the error is the size of the result.
 """
 
 _UNLIMITED: Final = (1 << 64) - 1

@@ -109,9 +109,9 @@ class ClusterConnection:
         self._has_moved = False
         """Whether the client has switched to the leader, and so may have seen entries that its previous node lacks."""
         self._catch_up_id: int | None = None
-        """The ID of the read by which a client that has left the leader checks that its previous node has caught up.
+        """The ID of the read that checks whether a node has caught up, when the client returns to it from the leader.
 
-        It is kept after the stage `CatchingUp`, because the answer may come too late.
+        The ID is kept after the client has stopped waiting (`CatchingUp`), so that a late answer is still recognized.
         """
         self.keeps_node = False
         self._changed = changed
@@ -357,9 +357,10 @@ class ClusterConnection:
         return delay_ns
 
     def _needs_sample(self, end: ClientEnd, why: str | Refusal) -> bool:
-        """Whether to dial a node that has refused the entry type again, to check the type by its entries instead.
+        """Whether to reconnect to a node that has refused this client's entry type, and test the type on its entries.
 
-        A node of the first release may reject a fingerprint that another version of Python has computed.
+        The types may be equal after all: a node of totora's first release may reject a type's fingerprint only because
+        another version of Python has computed it.
         """
         is_refused = isinstance(why, Refusal) and why.code == "entry_type"
         return is_refused and end.address not in self._to_sample and not self._entries.types.is_plain
@@ -371,9 +372,10 @@ class ClusterConnection:
         return not self.checks.is_enabled
 
     def stay(self) -> None:
-        """Stop switching to the leader, and use only the node that the client would use without such switches.
+        """Stop following the leader, because a request needs the node that the client has originally connected to.
 
-        If the client has moved to the leader, it begins to return, and sends nothing until `welcomed` is called.
+        After a failure of that node, its replacement counts as the original one. If the client has moved to the leader,
+        it begins to return, and sends nothing until `welcomed` is called.
         """
         if self.stays:
             return
@@ -388,9 +390,10 @@ class ClusterConnection:
             self.stage = Draining(stage.end, stage.welcome, self._clock.now_ns() + OUTCOMES_NS)
 
     def hurry(self, deadline_ns: int) -> None:
-        """Shorten the switch back from the leader, so that a read with this deadline can still be answered.
+        """Speed up the client's return from the leader to its previous node, so that a read can meet this deadline.
 
-        Each wait of that switch gets at most a third of the time that is left.
+        The return waits for pending outcomes, and for that node to catch up. Each wait gets at most a third of the time
+        that is left.
         """
         assert isinstance(self.stage, Returning), "only a return waits"
         now = self._clock.now_ns()
@@ -545,7 +548,11 @@ class ClusterConnection:
         stage.end.give_up(why)
 
     def deadline(self) -> int:
-        """Return when to call `check_progress` next, or to continue a switch back from the leader if earlier."""
+        """Return when to call `check_progress` next.
+
+        While the client returns from the leader to its previous node, the end of its current wait counts if it is
+        earlier.
+        """
         when_ns = self.progress.deadline(self._leader_ns())
         if isinstance(self.stage, Returning):
             return min(when_ns, self.stage.until_ns)

@@ -347,7 +347,8 @@ class Progress:
             return FAR_NS
         first_ns = min(ATTEMPT_NS, leader_ns) if leader_ns and self._urgent_since_ns < FAR_NS else ATTEMPT_NS
         silent_ns = self._asked_ns + (first_ns << self._limits.doublings(self._address))
-        # A doubled time limit counts only until the first answer is due, because a longer wait would help no request.
+        # A node that was slow before gets more time to send its status, but only until a pending request is overdue.
+        # A longer wait would help no request.
         return max(self._in_transit_ns, min(silent_ns, max(self._due_ns, self._asked_ns + first_ns)))
 
     def _stuck_ns(self, due_ns: int) -> int:

@@ -222,7 +222,10 @@ class Agreement(IntEnum):
     DIFFERENT = 2
     """No member that could be compared has the same data."""
     HALTED = 3
-    """The node has halted, and another member has done so in the same way, or none is in service."""
+    """The node has stopped at an entry that it cannot apply.
+
+    Either another member has stopped in the same way, or no member is available for a comparison.
+    """
     UNCOMPARED = 4
     EQUAL = 5
 
@@ -356,7 +359,7 @@ class QueryState(msgspec.Struct, frozen=True, array_like=True, tag=56):
     is_queued: it has not begun, and waits for a thread until its timeout.
     do_commands_wait: the node applies no command until a query has ended, so later requests take longer too.
     blocks_node: the query runs on the event loop, so the node is silent until it has ended.
-    is_statement: it is the read of a connection. The node limits how long it runs, and the client repeats it once.
+    is_statement: it is a read of a SQL connection. The node limits how long it runs, and the client repeats it once.
     """
 
     request_id: int

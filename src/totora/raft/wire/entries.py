@@ -124,8 +124,8 @@ class EntryCodec(EntryReader[T]):
                 else:
                     self.encode = cast(Any, _bytes_encoder(self._what))
                 self.types = plain_types(entry_type)
-                # A machine with text or bytes as commands gets a later version only from migrations of its tables. Its
-                # version 1 is stored as 0.
+                # Text and bytes have no versions, but migrations of the state machine's tables can raise its version.
+                # Only such a later version is recorded in `types`. For version 1, the field stays 0.
                 if version > 1:
                     self.types = replace(self.types, version=version)
             else:
@@ -201,8 +201,8 @@ class EntryCodec(EntryReader[T]):
                 raise self._refusal(type(entry))
             try:
                 loss_check = checks.get(type(entry), rest) if must_check else None
-                # An entry of exactly the declared types skips the checks below. If there are none to skip, decoding the
-                # entry as a trial is faster than this test.
+                # Fast path: if `exact_size` finds only the declared classes in the entry, the checks below are skipped.
+                # Without any such checks, only a trial decoding remains, which is faster than `exact_size`.
                 if (check_new or loss_check or check_models) and 0 < exact_size(entry) <= ENCODED_BYTES_MAX:
                     return encode(entry)
                 if check_new is not None:

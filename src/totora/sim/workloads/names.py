@@ -83,7 +83,8 @@ class Registry(Transactional):
 
     def _compare(self) -> None:
         for index, fields in self._indexes():
-            # Read the index before the scan, because a command always sees the records that it has already read.
+            # Read the index before scanning the table. A command always sees the records that it has already read, so
+            # an earlier scan could hide a fault of the index.
             found = index.keys()
             scan = sorted((*(getattr(each, name) for name in fields), id) for id, each in self.people.items())
             assert found == [each[-1] for each in scan], f"{EQUALS_SCAN}: {index} has {found}, not {scan}"

@@ -78,13 +78,14 @@ class Step(msgspec.Struct, array_like=True, frozen=True):
     token: identifies the grant of the write lock under which the earlier steps ran, if any.
     number: counts the steps of the transaction from 1.
     action: "ask" polls for the answer to a step that the leader has acknowledged. "alive" is a heartbeat, which has
-        no number and ends no pause; see `Reply.expects_signs`.
+        no number and does not reset the transaction's idle time; see `Reply.expects_signs`.
     stamp: the time and the seed of the statement's first execution, if this is a repetition.
     wait_ns: how long the leader may wait for the answer before it replies, at most `POLL_NS`.
-    more: the next statements, with their stamps. The leader executes as many as it chooses, and one of 0.9.0 none. It
-        stops after an error. In a first execution, each gets the `last_rowid` of the answer before it.
+    more: the next statements, with their stamps. The leader executes as many as it chooses, and stops after an error.
+        A leader of 0.9.0 executes none. In a first execution, each gets the `last_rowid` of the previous answer.
     mode: a leader before 0.11.0 ignores it, so there a migration has the limits of any other transaction.
-    slack_ns: what is left of `affordable_wait_ns` while it waits for the write lock. A client before 0.11.0 sends none.
+    slack_ns: how much longer the client can wait for an idle holder of the write lock (`affordable_wait_ns`).
+        A client before 0.11.0 sends none.
     """
 
     id: bytes

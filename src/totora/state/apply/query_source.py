@@ -13,13 +13,13 @@ from ..machine.waiters import Waiters
 
 @dataclass(slots=True)
 class Method:
-    """What is known about a query method.
+    """The properties of a query method that decide whether it runs on the event loop or in a thread.
 
-    is_own: it is code of totora.
-    is_short: it is proven to be short.
-    may_get_thread: it gets a thread unless it is short.
-    is_pinned: it reads data that has no earlier versions, so commands wait for it.
-    running: its slow calls.
+    is_own: whether it is code of totora, and not of the user.
+    is_short: whether it is proven to end quickly.
+    may_get_thread: whether it runs in a thread, unless it is short.
+    is_pinned: whether it reads data of which no earlier version is kept, so that commands must wait until it ends.
+    running: the number of its slow calls that are running now.
     """
 
     name: str
@@ -90,7 +90,7 @@ class QuerySource(Protocol):
         ...
 
     def pins_all(self) -> bool:
-        """Whether the state can keep no earlier version at present, so that commands would wait for any query."""
+        """Whether commands would wait for any running query, because no unchanged state can be kept for it now."""
         ...
 
     def waiters(self) -> Iterable[Waiters]:
@@ -101,7 +101,10 @@ class QuerySource(Protocol):
         ...
 
     def interrupt_abandoned(self) -> None:
-        """Stop what abandoned queries do outside of Python, without waiting. It is repeated until they end."""
+        """Interrupt the work outside of Python, such as SQL statements, of queries that nobody waits for any more.
+
+        This does not wait. It is called repeatedly until those queries end.
+        """
         ...
 
     def is_passive(self, error: RaftError) -> bool:

@@ -27,23 +27,24 @@ RETRIES_MAX: Final = 4
 
 PART_NS: Final = 50_000_000
 PART_CALL_NS: Final = 100_000
-"""Finished calls wait for the others of their proposal for `PART_NS`, plus this time for each unappended call.
+"""How long the leader waits before it appends the executed calls of a proposal that has further calls to execute.
 
-If they are appended alone, their sender must propose the rest again, which is not worth it for short commands.
+The wait is `PART_NS`, plus `PART_CALL_NS` for each unappended call. After a partial append, the client must propose the
+remaining calls again, which is not worth it for short commands.
 """
 
 PART_NS_MAX: Final = 600_000_000
-"""The longest time that finished calls wait for the others of their proposal.
+"""The longest time that the leader waits before it appends the executed calls of an unfinished proposal.
 
-The sender then proposes the rest before it counts as silent (`order.SILENT_NS`), which would make the leader
-wait for it.
+The client answers their results by proposing the remaining calls again. That must happen within `order.SILENT_NS`, or
+the leader suspects that the client is gone, and pauses its calls.
 """
 
 ABSENT_NS: Final = 1_000_000_000
-"""How much longer the leader waits before it appends more calls of a partly appended proposal, if the sender has not
-proposed the rest again.
+"""The additional wait before the leader appends another part of a proposal whose client has not reacted to the last.
 
-The session table keeps only a few batches for each sender.
+A client reacts by proposing the remaining calls again. Each part is a batch, and the session table, which detects
+retries, keeps only a few batches for each client.
 """
 
 
@@ -68,7 +69,10 @@ class Waiting:
         self._retries: Final[dict[tuple[int, int], tuple[Proposed, ...]]] = {}
         """The retries of each waiting proposal, by its session and its first sequence number."""
         self._unasked: Final[dict[tuple[int, int], Work]] = {}
-        """The partly appended proposals whose rest was not sent again yet, by the session and number of that rest."""
+        """The partly appended proposals whose clients have not yet proposed the remaining calls again.
+
+        The key is the session, and the sequence number of the first remaining call.
+        """
 
     def has_client(self, work: Work) -> bool:
         """Whether a proposal of the same client waits, perhaps in an earlier session."""
@@ -110,7 +114,10 @@ class Waiting:
         return True
 
     def add_retry(self, retry: Proposed) -> None:
-        """Keep a retry with its original, so that its response waits for no later command."""
+        """Attach a client's retry to the waiting proposal that it repeats, so that both are answered together.
+
+        In the queue, the retry would have to wait for later commands.
+        """
         key = retry.session, retry.sequence
         retries = (*self._retries[key], retry)
         self._size_bytes += len(retry.body)

@@ -19,7 +19,8 @@ _Callbacks: TypeAlias = dict[Callable[[], None], None]
 class Topic(NamedTuple):
     """What a query waits for: a key, a prefix, or else any change of an object.
 
-    reports_progress: the query may have an answer without being woken, which only tells its position.
+    reports_progress: whether the query is a watch, which can answer with the latest revision even if its keys have not
+        changed.
     """
 
     waiters: Waiters
@@ -53,7 +54,7 @@ class Waiters:
         self._keys: dict[Hashable, _Callbacks] = {}
         self._prefixes: dict[str, _Callbacks] = {}
         self._watches: dict[Callable[[], None], Topic] = {}
-        """The callbacks of watches, which can answer with their position even if their keys have not changed."""
+        """The callbacks of the queries that watch a prefix for changes, for `wake_watches`."""
         self.recordings: Final[dict[Wakes, set[Hashable]]] = {}
         """The keys that were woken while each slow query ran, by its `Wakes`. The key None stands for all keys."""
         self._length_counts = Counter[int]()
@@ -101,7 +102,10 @@ class Waiters:
                 callback()
 
     def wake_watches(self) -> None:
-        """Call and remove the callbacks of watches, which can answer with their position even without a change."""
+        """Wake all queries that watch a prefix, so that they report the latest revision even without a change.
+
+        Their callbacks are called and removed.
+        """
         for callback, topic in list(self._watches.items()):
             self.remove(topic, callback)
             callback()

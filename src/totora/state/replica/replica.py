@@ -98,7 +98,8 @@ class Replica(Observer):
         auditor = self.auditor
 
         def compare_rest() -> None:
-            # A checksum entry describes committed entries, even if it is not known to be committed itself.
+            # Also compare with the checksum entries beyond the commit index.
+            # That is safe, because their checksums cover only entries that were committed.
             for index, entry in entries.items():
                 if (
                     index > self.context.raft.commit_index == self._progress.applied_index
@@ -132,7 +133,8 @@ class Replica(Observer):
         self.expedite()
 
     def cannot_execute(self, batch: Batch, error: ConfigurationError) -> None:
-        # The entry is new, so it fails on all members, and none could supply a state.
+        # If the replay of an old entry fails, another member may supply the state after it.
+        # A new entry fails on all members, so the error is raised instead.
         if not (self.is_old(batch) or self.auditor.is_verifying):
             raise error
         self.auditor.cannot_execute(batch.first_index, error)
@@ -160,7 +162,8 @@ class Replica(Observer):
             self.auditor.compare(batch.first_index, entry)
             self.expedite()
         elif self._local.is_in_memory and not self._local.state.is_canonical and skips_to(batch) is not None:
-            # A custom state is compared only if the program has changed, and a backup may come from another program.
+            # This entry marks a restore from a backup, so another program may have executed the entries before it.
+            # That matters, because the state of a custom state machine is compared only after a change of the program.
             self.auditor.comparer.passed_restore()
 
     @property
@@ -168,7 +171,11 @@ class Replica(Observer):
         return self._is_expedited or self.writer.has_work or self._local.may_be_refused(self.context.settings)
 
     def applied(self, index: LogIndex) -> None:
-        """Check the program and the replay, and write the checksum entries that are due, after entries were applied."""
+        """Do the work that follows newly applied entries.
+
+        This checks that the program may still run on the state, advances a pending repair or verification of replayed
+        commands, and writes the checksum entries that are due.
+        """
         self._check_program()
         if self._is_expedited:
             self.auditor.review_check()
@@ -189,7 +196,7 @@ class Replica(Observer):
             self.writer.write()
 
     def expedite(self) -> None:
-        """Run the periodic checks more often if calls or a repair have begun to wait for the `Auditor`."""
+        """Run the periodic checks more often while the state is being verified or awaits a repair."""
         if self.auditor.is_busy and not self._is_expedited:
             self._arm()
 
@@ -219,14 +226,15 @@ class Replica(Observer):
         if self.context.raft.role_name == "leader":
             self.writer.request_point(self.auditor.unconfirmed_index)
             if self.checkpoints.is_disputed and self._has_skipped_point:
-                # Request a comparison in place of the skipped one, because only a comparison can end the dispute.
+                # The replicas have differed, and only a comparison can show that they agree again.
+                # This node was too busy for the last one, so request another.
                 self.writer.request_new_point()
         self._write_checksums()
         self._arm()
 
     @property
     def _has_user_classes(self) -> bool:
-        """Whether a later program may have other code for this data: in its objects, or in the records that they store."""
+        """Whether the state has classes of the user, as objects or as stored records, which a deploy may change."""
         values = (each for types in self._local.signature.objects.values() for each in types.values)
         return self.context.program != LIBRARY_ONLY or any(each.schema.records for each in values)
 

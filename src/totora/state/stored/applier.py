@@ -133,8 +133,8 @@ class StoredApplier(Applier):
     def _upgrade(self, batch: Batch) -> Steps[None]:
         """Switch to the version of this batch, and stop the node if that fails.
 
-        A machine in memory leaves out commands until it gets another state. This one cannot, because its data would
-        last.
+        After such a failure, a state machine in memory can skip commands until it gets the state of another member. A
+        stored machine must not, because the gap would remain in its data on disk.
         """
         yield from self.migrator.upgrade(batch, may_migrate=True)
 

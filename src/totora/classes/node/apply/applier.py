@@ -35,8 +35,9 @@ class ObjectsApplier(Applier):
     def is_between_batches(self) -> bool:
         if not isinstance(self.progress.stage, BetweenBatches):
             return False
-        # In two cases, the state does not match the applied index. It lacks effects that were read from the log before
-        # their calls. And it already includes migrations that the leader has tried, before their entry is applied.
+        # Even between batches, the state does not match the applied index in two cases:
+        # 1. The changes that the leader has logged for some calls are read, but wait for the batch with those calls.
+        # 2. This leader has already run migrations on the state as a trial, and their entry is not applied yet.
         return not self._effects.is_waiting and self.migrator.tried is None
 
     def suspend(self) -> None:
@@ -58,7 +59,10 @@ class ObjectsApplier(Applier):
             stage.awaits_task = not self._tasks.run(step, self.progress.applied_index, on_end)
 
     def _task_ended(self, stage: InSteps) -> None:
-        """Resume applying after a task has ended. If a snapshot has replaced the state, nobody continues this stage."""
+        """Resume applying the log after a `Task` has ended in its thread.
+
+        If a snapshot has replaced the state meanwhile, the remaining steps of `stage` never run.
+        """
         stage.awaits_task = False
         self.wake()
 
@@ -88,7 +92,8 @@ class ObjectsApplier(Applier):
             self._postpone_due(batch)
         effects = self._effects.of_migrations(batch) if batch.kind == Kind.NOOP else None
         self.migrator.recorded = None if effects is None else partial(self._objects.apply_migrations, effects)
-        # Whoever waits for an index must learn of each later batch, so batches are then not applied as a group.
+        # A callback that `at` has scheduled for a log index must be told of each batch that postpones it.
+        # So while there is such a callback, batches are applied one by one.
         may_join = None if self._due else self.source.upcoming
         return self._recorded if self._recorded.read(batch, may_join) else self._executed
 

@@ -93,7 +93,8 @@ class Job:
             execution.group = self._recorder.state.program.group
             try:
                 self._execute(execution.call)
-                # If this job is abandoned, the record in `Attempts` may already belong to a later job.
+                # Record that no call is running any more, unless the event loop has given up on this job.
+                # In that case, `Attempts` may already track a call of a later job.
                 if not (self.is_short or execution.call.is_expired):
                     self._attempts.end()
             except Exception as error:
@@ -123,7 +124,11 @@ class Job:
                     return
 
     def _begin_proposal(self, work: Work, position: int) -> bool:
-        """Prepare to execute a proposal from the call at this position on. Returns False if that needs a new state."""
+        """Prepare to execute the calls of a proposal, beginning with the one at `position`.
+
+        Returns False if the leader must first replace its working copy of the state, for example after an interrupted
+        call.
+        """
         recorder = self._recorder
         if position == work.turn_start:
             if recorder.state.is_uncertain:
@@ -131,7 +136,8 @@ class Job:
             recorder.state.room_bytes = EFFECTS_BYTES_MAX
             work.began_ns = self._awake_ns
         if work.failures:
-            # Failures among the proposal's appended calls count too, although an earlier recorder may have had them.
+            # A proposal's remaining commands are refused after a few interrupted calls.
+            # The recorder that counts them may be new, so include the failures before this position.
             earlier_failures = sum(failed < position for failed in work.failures)
             recorder.interrupted = max(recorder.interrupted, earlier_failures)
         self._work = work
@@ -144,7 +150,8 @@ class Job:
             self._attempts.executed(len(item), is_in_group=not self.is_short)
         items.append(item)
         if self._recorder.interrupted and len(items) == len(work.calls):
-            # The next command may end the process too, so it waits until this outcome is committed.
+            # A call of this proposal was interrupted, so no further command runs until that failure is committed.
+            # Otherwise the failure would be lost if the next command ended the process.
             self._recorder.state.is_uncertain = True
 
         ended_ns = self._clock.awake_ns()
@@ -176,8 +183,9 @@ class Job:
     def _may_fire(self) -> bool:
         """Whether there is time for another timer in this proposal.
 
-        The first timer always runs. A proposal that is repeated after a timeout must reach the failed timer, or that
-        timer would use up the time limit again.
+        The first timer always runs. So does each one in a proposal that is executed again because a timer has timed
+        out. That execution must reach the timer to record its failure, or the timer would later use up the time limit
+        again.
         """
         work = self._work
         if self._position == 0 or work.failures:
@@ -193,7 +201,8 @@ class Job:
         self._command = name
         self.timer = timer
         failure = self._work.failures.get(self._position)
-        # On a new state, the same call may fire another timer, which is not at fault.
+        # A call that has failed in an earlier attempt gets the same error without running again.
+        # But the state may have changed, so that the call now fires another timer. That one may run.
         if failure is not None and failure.timer == timer:
             raise failure.error
         proposal = self._work.proposal

@@ -2,8 +2,9 @@
 
 The *catalog* is the log's list of the program's objects and types (docs/design/schemas.md).
 
-all members have one release -> `CopyBegun` -> they compare their values -> row ranges -> the first catalog
-then: new names, versions and conversions -> no catalog again, if every node is to execute commands
+The leader writes the first catalog when all members run one release. It appends `CopyBegun`, has the members compare
+their values, appends all its rows in ranges, and then appends the catalog.
+Later it logs new names, versions and conversions. It removes the catalog if every node is to execute commands again.
 """
 
 from __future__ import annotations
@@ -102,7 +103,10 @@ class RangeWriter:
         self._copy: _Copy | None = None
         self._findings: _Findings | None = None
         self._skipped_in: _Epoch | None = None
-        """The last `_epoch` in which this node has run the `skip_numbers` hooks, or has found that none is due."""
+        """The `_epoch` in which this node last ran the objects' `skip_numbers` hooks, or found that none was due.
+
+        The hooks run after a restore from a backup. This value keeps each poll from trying them again.
+        """
         self._timer: Timer | None = None
 
     def poll(self) -> bool:
@@ -126,9 +130,11 @@ class RangeWriter:
 
     @property
     def _epoch(self) -> _Epoch:
-        """The values that must stay the same for a copy of the rows and its confirmation to remain valid.
+        """The term, the version and two counters, whose change makes the leader begin its copy of the rows again.
 
-        `end_count` rises whenever this node may encode rows itself, so that their bytes may differ between nodes.
+        The members' confirmation of the leader's state is then outdated too. `restore_count` counts restores of the
+        state. `end_count` rises whenever this node may encode rows itself, so that their bytes may differ between
+        nodes.
         """
         raft = self._raft.state
         end_count = self._database.equal_rows.end_count
@@ -172,7 +178,8 @@ class RangeWriter:
     def _shared(self) -> tuple[bool, bool, bool]:
         """Compare this release with those of the other members.
 
-        Returns whether all have its types, whether all store them alike, and `is_outnumbered` for `CatalogChanges.due`.
+        Returns three flags: whether all members have this release's types, whether all store them alike, and whether
+        fewer than a majority run this release or one that the log records for a leader.
         """
         is_in_force = self._is_in_force
         peers = self._peers
@@ -195,7 +202,8 @@ class RangeWriter:
     def _poll_numbers(self) -> bool:
         """Whether the hook `skip_numbers` of an object must still run after a restore from a backup.
 
-        A hook that needs another release is tried again only when `_epoch` changes.
+        A hook that this release cannot run stays due. It is tried again only when `_epoch` changes, such as in a new
+        term.
         """
         epoch = self._epoch
         if self._skipped_in == epoch or self._local.time.term < self._raft.current_term:
@@ -228,7 +236,11 @@ class RangeWriter:
 
     @property
     def _is_new(self) -> bool:
-        """Whether the cluster began with `Rule.LOGGED_CATALOG`, and all rows are initial ones or from a leader."""
+        """Whether the cluster is new, so that the leader may copy its rows into the log without comparing the replicas.
+
+        The cluster must have begun at the feature level `Rule.LOGGED_CATALOG` or later. And each row must be an initial
+        one, or have been encoded by a leader.
+        """
         return self._database.equal_rows.is_untouched and self._local.first_rules >= Rule.LOGGED_CATALOG
 
     def _may_copy(self) -> bool:
@@ -243,11 +255,15 @@ class RangeWriter:
         return self._is_new if is_same is None else is_same
 
     def _poll_copy(self) -> bool:
-        """Whether the copy of the rows into the log should begin or continue. It asks for a missing confirmation."""
+        """Whether the leader should begin or continue to copy its rows into the log.
+
+        If the copy waits for a majority to confirm the leader's state, this also asks the members for that.
+        """
         if not self._may_copy():
             self._copy = None
             return False
-        # Outside of a copy, members may have checksums with different names, so a confirmation would prove nothing.
+        # The members are asked to confirm the leader's state only after `CopyBegun` is appended.
+        # Before that, their checksums may have different names, so comparing them would prove nothing.
         if self._copy is None or self._copy.epoch != self._epoch or self._is_new:
             return True
         self._request_confirmation(self._copy)

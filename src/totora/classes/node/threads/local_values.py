@@ -1,9 +1,12 @@
 """`LocalValues`: decodes stored values for callers in the node's process (docs/design/execution.md#slow-calls).
 
-While an object has `THREADS_MAX` threads, its further values wait. A job that is taken does not, because giving it back
-may count as a delivery. Instead, the process takes no job of a queue with that many abandoned threads. A delivery waits
-up to a TTL for a thread of its job, and its decoding may take another TTL, even beyond the timeout of `take`. If it
-exceeds either limit, it counts as a delivery.
+Each value is decoded in a thread. While an object uses `THREADS_MAX` threads, its further values wait.
+
+A job that a worker has taken from a queue is exempt, because giving it back may count as a failed delivery. Instead,
+the process stops taking jobs from a queue that has that many abandoned threads.
+
+If earlier deliveries of a job use all threads that one job may have, the next waits for up to the TTL of its lease. The
+decoding may take another TTL, even beyond the timeout of `take`. Exceeding either limit counts as a delivery.
 """
 
 from __future__ import annotations

@@ -30,7 +30,7 @@ class HeldTimers:
         self._timers: Final = timers
         self._pauses: Final = pauses
         self._reasons: Final[set[Key]] = set()
-        """The commands and the IDs of repeating timers for which timers may be hidden at present."""
+        """The names of the commands whose due timers may be held back now, and the IDs of paused repeating timers."""
 
     @property
     def has_hidden(self) -> bool:

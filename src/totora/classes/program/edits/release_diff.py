@@ -61,17 +61,18 @@ class ReleaseDiff:
 
     @property
     def _has_code_of_version(self) -> bool:
-        """Whether the release still has the code of the version in force.
+        """Whether the release still has the code for the program version that the cluster uses now.
 
-        If a later `Baseline` has deleted that code, the release may lack any of it.
+        A release with a later `Baseline` declares that it has dropped that version, so it may lack any of that code.
         """
         return self._present.baseline <= self._version
 
     @property
     def _must_respect_removals(self) -> bool:
-        """Whether the release must not reuse removed names.
+        """Whether the release is forbidden to add something under a name that a program version has removed.
 
-        That does not apply if no other release runs at the same time, or if this one is older than the removals.
+        There is no such restriction if no other release runs at the same time, as with `totora run --dev`, or if this
+        release is older than the version that the cluster uses.
         """
         return self._present.needs_marks and self._present.version >= self._version
 
@@ -81,9 +82,10 @@ class ReleaseDiff:
     # -- removed names that are used again
 
     def _reused_leases(self) -> Iterator[kinds.Edit]:
-        """Find a queue or lock that is added after the last one was removed together with the leases.
+        """Report a release that adds a queue or lock after a version has removed the last one.
 
-        A member whose leases are removed could not execute the commands of the new one.
+        That removal has also removed the internal object that keeps their leases. A member without that object could
+        not execute the commands of the new queue or lock.
         """
         if LEASES in self._required.objects or LEASES not in self._present.objects:
             return
@@ -156,31 +158,33 @@ class ReleaseDiff:
                 is_last_program=False,
             )
             yield from map(kinds.UpgradeConflict, upgrade.removal_conflicts(required))
-        # If changes need no version declarations, no other release runs. An object of any version then counts as
-        # present.
+        # With `totora run --dev` (no `needs_marks`), no other release runs at the same time.
+        # An object then counts as present, whichever program version it belongs to.
         compared = self._present if self._present.needs_marks else whole
         for name in sorted(self._names_in(self._logged, not_in=compared) - required):
             record, _, field = name.rpartition(".")
             is_removed_later = self._present.withdrawn.get(name, 0) > self._version
             if name not in self._logged.commands and self._is_class_of_values(record):
-                # Callers decode jobs and values, so `Removed` does not suffice. Their class must declare the removal.
+                # The missing field belongs to a job or a stored value, which callers decode with their own class.
+                # So that class must declare the removal. Naming the field in `Removed` does not suffice.
                 yield kinds.ValueFieldMissing(record, field)
             elif not is_removed_later:
                 yield kinds.AdditionMissing(name)
 
     def _lacks_more_than_additions(self) -> bool:
-        """Whether the release lacks a name of the log that is not an addition within this version.
+        """Whether the release lacks a name that the log has had since the current program version began.
 
-        If a record lacks a required field and has an added one, only this comparison with all that the log has recorded
-        shows the loss.
+        Names that were added later within that version do not count. Still, the release is compared with all logged
+        names, because only that shows the loss if a record lacks an original field and has an added one.
         """
         lacked = self._names_in(self._logged, not_in=self._release.catalog)
         return bool(lacked and lacked - self._names_in(self._logged, not_in=self._required))
 
     def _without_additions(self) -> Catalog:
-        """Return the release's schemas without its additions, to compare them with those its version began with.
+        """Return the release's schemas without whatever was added since the current program version began.
 
-        Value types that a leader of this version has had are left out too, because they were accepted already.
+        The result can be compared with the schemas from that time. Types of jobs and values that a leader of this
+        version has used are left out too, because they were accepted already.
         """
         rest = Additions(self._release.catalog, self._required, self._version).rest
         objects = dict(rest.objects)
@@ -291,8 +295,8 @@ def upgrade_conflicts(logged: Catalog, now: Catalog) -> Iterator[kinds.UpgradeCo
 def early_removals(logged: Catalog, release: Release, among: Iterable[str]) -> Iterator[kinds.Problem]:
     """Find the objects in `among` that the release marks as removed, although the version in force uses them.
 
-    `logged`, the log's description of the program, lacks the commands of ready-made objects. But it lists only the
-    objects that its version has not removed, so that list decides.
+    An object counts as used if `logged`, the log's description of the program, lists it. Its commands cannot decide
+    that, because `logged` has none for ready-made objects such as queues.
     """
     in_use = (name for name in among if name in logged.objects and name != LEASES)
     removed = {name for name in in_use if lifetime_of(release.objects[name]).is_removed(logged.version)}
@@ -366,7 +370,7 @@ def _fields_over_removed_ones(stored: tuple[ValueType, ...], now: Schema) -> Ite
     for values in stored:
         for record, field in _added_fields(values.schema, now):
             removed = dict(record.removed)
-            # In an array, the new fields begin at the position of the removed ones.
+            # If a record is encoded as an array, a new field of any name takes the position of a removed one.
             replaces_removed = bool(removed) if record.in_order else field.name in removed
             if replaces_removed and field in added:
                 yield field

@@ -17,9 +17,9 @@ class ProvenanceKeeper:
     The node reports both in its `Provenance`. It claims a change only with evidence, because the state of a changed
     node may be replaced by that of a single member, where otherwise two must agree.
 
-    is_inherited: the node starts with a replay of an earlier start, or of a later program.
-    may_be_edited: nothing shows that the same program has run before this start.
-    copied_index: the comparisons after this entry may confirm the copy.
+    is_inherited: whether the node starts with a replay of the log from an earlier start, or from a later program.
+    may_be_edited: whether nothing shows that the same program has run before this start.
+    copied_index: the entry at which the state was copied from another member. Only later comparisons can confirm it.
     """
 
     def __init__(

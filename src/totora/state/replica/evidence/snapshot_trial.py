@@ -20,17 +20,20 @@ from ..saver import SaveJob
 
 
 class SnapshotTrial:
-    """Compares a replay with the member's state that replaces it, by saving both with this program."""
+    """Compares the state that this node got by replaying its log with the member's state that replaces it in a repair.
+
+    This program takes a snapshot of each, so that a changed snapshot format does not count as a difference.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context, self._applier, self._saver = context, context.applier, context.saver
         self._index: LogIndex = 0
         self._replay: dict[str, int] = {}
-        """The checksums of the replay after the entry `_index`. They are empty if they could not be computed."""
+        """The checksums of the state after replaying the log up to `_index`, or none if computing them failed."""
         self._is_reading = False
 
     def prepare(self, index: LogIndex) -> bool:
-        """Compute the checksums of the replay, before it is replaced by a state that ends with the entry `index`.
+        """Compute the checksums of this node's own state, before a repair replaces it with a member's state at `index`.
 
         Returns whether that is done. Otherwise call it again later.
         """
@@ -47,15 +50,17 @@ class SnapshotTrial:
             if not job.is_cancelled:
                 self._index, self._replay = index, job.checksums
 
-        # Starting a job would cancel the saver's current one, which may be writing the copy to which a failed repair
-        # returns.
+        # Try again later if the state is being saved, because a new job would cancel that.
+        # It may be the copy that the node needs to get its own state back if the repair fails.
         if self._saver.is_busy:
             self._is_reading = False
         else:
             self._saver.start(SaveJob(None, read))
 
     def conclude(self, done: Callable[[bool], None]) -> None:
-        """Compare the new state with the checksums of the replay. Call this directly after the repair.
+        """Compare the state that a repair has copied from a member with this node's former one.
+
+        Call this directly after the repair.
 
         done: gets whether the states differ. It gets False too if even two snapshots of one state have other bytes.
         """
