@@ -46,7 +46,7 @@ class LocalTransaction(Transaction):
     def encoded(self) -> list[tuple[Draft, Encoded]]:
         """Encode and check the rows, and refuse data that needs a later program version than the cluster uses.
 
-        A leader finds such data with the types in its log. This transaction has no log, so it calls `group.restrict`.
+        A leader finds such data with the types in its log. This transaction lacks them, so it calls `group.restrict`.
         """
         encoded = super().encoded()
         restrict = None if self.group is None else self.group.restrict

@@ -32,9 +32,9 @@ def as_of_query(key: Hashable, current: int) -> int:
 
 
 def use_live_state() -> None:
-    """Note that the current query is about to read an object whose state is not stored in tables.
+    """Note that the current query is about to read an object whose state is not stored as rows, such as a `Dict`.
 
-    Only tables can be read as they were when the query began. So this raises CallInterrupted if the state may have
+    Only rows can be read as they were when the query began. So this raises CallInterrupted if the state may have
     changed since then, and the query must begin again.
     """
     if (view := HERE.call.view) is not None:

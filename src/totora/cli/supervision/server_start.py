@@ -56,7 +56,7 @@ async def until_ready(node: Node[Any]) -> None:
         status = node.status()
         is_suspect = status.quarantined or status.unusable or (status.code_disagrees and not status.verifying)
         if is_suspect and status.leader is not None:
-            # This node's state may be wrong, so it will not become ready until an operator acts.
+            # This node's state is in doubt or unusable, so it will not become ready until an operator acts.
             # Start the user's command anyway, because the rest of the cluster can serve it meanwhile.
             return
         why = f"{status.why or problem}; the command starts when this node is ready"

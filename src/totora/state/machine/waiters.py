@@ -20,7 +20,7 @@ class Topic(NamedTuple):
     """What a query waits for: a key, a prefix, or else any change of an object.
 
     reports_progress: whether the query is a watch, which can answer with the latest revision even if its keys have not
-        changed.
+        changed. So it may have an answer without having been woken.
     """
 
     waiters: Waiters

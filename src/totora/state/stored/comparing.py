@@ -123,7 +123,7 @@ class StoredComparer(Comparer):
         self._history.mark_unconfirmed(index)
 
     def _may_have_fields(self, index: LogIndex) -> bool:
-        """Whether the result of the command at `index` may be a record, and not a scalar or an error.
+        """Whether the result of the command at `index` may be a record or a collection, and not a scalar or an error.
 
         A record may differ from the logged result only because a new release has added a field to it.
         """

@@ -87,7 +87,10 @@ class History:
         return not self._flagged_index
 
     def is_own(self, index: LogIndex) -> bool:
-        """Whether the command at `index` was first executed by the same program as the one that runs now."""
+        """Whether the running program counts as giving the command at `index` its original effect.
+
+        That is so if it was in use when the command was new, or if its re-execution was accepted as the original.
+        """
         return self.own_index is not None and index > self.own_index
 
     @property

@@ -144,8 +144,8 @@ class Supervisor:
     def note_stop(self, cause: BaseException | None) -> None:
         """Record why the node stops. Call this before any call is given up.
 
-        If memory or storage has failed, the running call may be the cause, so the crash note (`attempts`) keeps naming
-        it.
+        If memory or storage has failed, a call may be the cause, so the crash note keeps naming the suspect. After a
+        storage error, that is the finished call with the largest changes, and never the running one (`Attempts.stop`).
         """
         self.stop_cause = cause
         if "attempts" in vars(self):

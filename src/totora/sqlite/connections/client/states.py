@@ -88,7 +88,7 @@ class InTransaction:
             snapshot.close()
 
     def note_fork(self) -> None:
-        """Adopt this state in a forked child. A transaction that has already begun at the leader is unusable there."""
+        """Adopt this state in a forked child. A transaction that has run a statement, even locally, is unusable."""
         if self.transaction is not None:
             self.transaction = self.snapshot = None
             self.doubt = sqlite3.ProgrammingError(

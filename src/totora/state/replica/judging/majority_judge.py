@@ -155,7 +155,7 @@ class MajorityJudge:
             self._context.log("error", "diverged", index=index, why=self.difference)
 
     def agrees_with_majority(self, index: LogIndex) -> bool:
-        """Whether a majority had the same state as this node at its last comparison, at `index` or later.
+        """Whether a majority is known to have had this node's state at its last comparison, at `index` or later.
 
         This is False until all members have reported on that comparison. The leader may next overwrite their rows with
         its own, which would hide any difference that was not reported yet.

@@ -240,7 +240,7 @@ class ReplayJudge:
 
     def note_writer(self, entry: ChecksumEntry) -> None:
         # A checksum entry of this program shows that it has run before, so a mismatch does not prevent its start.
-        # That does not apply after a rollback, where the state is compared with the later program's checkpoint instead.
+        # That does not apply if the start has skipped a later program's checkpoint, which then judges the state.
         if not (self._comparer.is_foreign(entry) or self._start.has_gone_back):
             self._has_run_before = True
 
