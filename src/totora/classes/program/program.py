@@ -80,9 +80,10 @@ class Program:
         self.schedules: Final = Schedules()
         self.timer_types: Final = TimerTypes()
         self.refused_timers: Final[dict[int, int]] = {}
-        """The new due time, by ID, of each timer that was postponed because it could lose a field unknown to the leader.
+        """The new due time of each timer that the leader has refused and postponed, by its ID.
 
-        When that time comes, the timer does not run again, but is set aside to wait for another release.
+        The leader refuses a call that could drop a field which its own release of the program does not know.
+        At the new time, the timer does not run again, but is set aside to wait for another release.
         """
         self.possible_copies: Final = PossibleCopies()
         self.objects: Final = _by_name([*replicas, *self._common_objects()])

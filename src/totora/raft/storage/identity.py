@@ -172,7 +172,8 @@ class DataDirectory:
         self.identity = msgspec.structs.replace(
             self.identity, commands=self.types.first_forms, schemas=self.types.catalog.encode()
         )
-        if self.identity.takes_fingerprint:  # A confirmed fingerprint belongs to the cluster, and must stay.
+        # Once another node has confirmed the fingerprint of the entry type, the cluster uses it, so it must stay.
+        if self.identity.takes_fingerprint:
             self.identity = msgspec.structs.replace(self.identity, fingerprint=self.types.fingerprint.hex())
 
     def correct_types(self, former: Catalog) -> None:

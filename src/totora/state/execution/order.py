@@ -319,7 +319,7 @@ class CallOrder:
         client.turn_ns += duration_ns
         client.served_ns = now
         # `silent_ns` is the time spent on a client since its last sign of life.
-        # If a proposal arrived during this call, only the time after its arrival counts.
+        # A proposal is a sign of life, so if one arrived during this call, only the time since then counts.
         client.silent_ns = min(client.silent_ns + duration_ns, now - client.heard_ns)
         self._share_ns += duration_ns // len(self._clients)
 

@@ -40,12 +40,15 @@ def _earliest(*indexes: LogIndex) -> LogIndex:
 class History:
     """Tracks which commands in a node's data were executed again, and may lack their acknowledged effect.
 
-    Such a command is unchecked until its result is compared, and unconfirmed if that has left doubt.
+    Such a command is *unchecked* until its result is compared with the one in the log. It becomes *unconfirmed* if the
+    logged result is missing, differs, or was written by another program.
 
     record: what the previous start has recorded.
     passed_index: the last command in the data.
-    own_index: this program gives the commands after this entry their original effect. None if no such entry is known.
-    is_inherited: the data has a replay of an earlier start or of another node, which may have had another program.
+    own_index: the index after which the running program gives all commands the effect of their first execution,
+        or None if that is unknown.
+    is_inherited: whether the data includes commands that were executed again at an earlier start or on another node,
+        possibly by another program.
     is_empty: the node has started without usable data, or has lost it since.
     """
 
