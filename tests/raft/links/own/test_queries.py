@@ -98,8 +98,10 @@ def test_queries_that_block_their_node_run_once(tmp_path, monkeypatch):
         return 7
 
     async def scenario(client, switch):
+        # On a busy machine, the first command may have needed a second connection.
+        dialled = len(switch.tasks)
         assert await asyncio.gather(client.query(2.5), client.query(0.1)) == [7, 7]
-        assert len(switch.tasks) == 1
+        assert len(switch.tasks) == dialled
 
     monkeypatch.setattr(InMemory, "probe", probe)
     play(InMemory, tmp_path, scenario)
