@@ -15,7 +15,7 @@ from traceback import walk_stack
 from types import FrameType
 from typing import Any, Final
 
-from django.core.signals import request_finished, request_started
+from django.core.signals import got_request_exception, request_finished, request_started
 from django.http import HttpRequest
 
 from ..sqlite.connections.local.blocks import Block, block_at
@@ -64,9 +64,15 @@ def _begin(environ: Any = None, scope: Any = None, **_: object) -> None:
     _current.request = Request(uses_snapshots=method in ("GET", "HEAD"))
 
 
+def _note_failure(**_: object) -> None:
+    if (request := _current.request) is not None:
+        request.has_failed = True
+
+
 def _end(**_: object) -> None:
     _current.request = None
 
 
 request_started.connect(_begin)
+got_request_exception.connect(_note_failure)
 request_finished.connect(_end)

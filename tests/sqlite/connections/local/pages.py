@@ -15,6 +15,7 @@ from random import Random
 from unittest.mock import patch
 
 import django
+import pytest
 from django.conf import settings
 from django.contrib.sessions.backends.db import SessionStore
 from django.core.cache import cache
@@ -32,8 +33,9 @@ from tests.machinery import probe
 from tests.sqlite.connections.local.hosts import running_host
 from totora import TransferFailed
 from totora.django import SqlDatabase, base
-from totora.sqlite.connections.client import router
+from totora.sqlite.connections.client.transaction import Transaction
 from totora.sqlite.connections.local import node_socket
+from totora.sqlite.connections.local.blocks import block_at
 
 DATABASE = {
     "ENGINE": "totora.django",
@@ -205,6 +207,24 @@ def holds_lock():
     return transaction._attempt is not None and transaction._attempt.had_turn
 
 
+def lose_race(path, writer):
+    """Let a run of this page fail because another writer changes its reads."""
+    get(path, views)  # The block must not lock early, or the writer would wait for it.
+    with pytest.raises(OperationalError, match="locked"):
+        get(path, lambda: (views(), writer.execute(WRITE), count_view()))
+
+
+@contextmanager
+def plain_file(folder):
+    """Let this thread use a new SQLite file. Yields Django's connection to it, and another one."""
+    name = f"{folder}/plain"
+    with closing(sqlite3.connect(name, isolation_level=None, check_same_thread=False)) as writer:
+        writer.execute("PRAGMA journal_mode = WAL")
+        connections["default"] = FileWrapper(connection.settings_dict | {"NAME": name, "OPTIONS": {}})
+        create_tables()
+        yield connections["default"], writer
+
+
 def compare(folder, seed):
     """Run each step after each event, and then random steps. What succeeds with a file must have the same results."""
     random, counts, differences = Random(seed), Counter(), []
@@ -238,12 +258,9 @@ def compare(folder, seed):
         EVENTS[event](host)
 
     with ExitStack() as stack:
-        host, ours, name = stack.enter_context(site(folder, 3)), connections["default"], f"{folder}/plain"
+        host, ours = stack.enter_context(site(folder, 3)), connections["default"]
         elect(host, 2)
-        writer = stack.enter_context(closing(sqlite3.connect(name, isolation_level=None)))
-        writer.execute("PRAGMA journal_mode = WAL")
-        file = connections["default"] = FileWrapper(ours.settings_dict | {"NAME": name, "OPTIONS": {}})
-        create_tables()
+        file, writer = stack.enter_context(plain_file(folder))
         for event, step in cases:
             events = [event, *random.sample(sorted(EVENTS), random.randrange(2))]
             steps = [step, *random.sample(sorted(STEPS.keys() - {"large"}), random.randrange(3))]
@@ -252,6 +269,8 @@ def compare(folder, seed):
                 counts["pages"] += 1
                 connections["default"] = ours
                 await_local(host)
+                if random.randrange(2):
+                    lose_race(page[0], host.far)
                 if (found := outcome(ours, host.far, at_cluster, *page)) != expected:
                     differences.append(f"{page}: {found!s:.200}")
     assert not differences, f"{len(differences)} of {counts['pages']} differ:\n" + "\n".join(differences)
@@ -259,8 +278,95 @@ def compare(folder, seed):
     assert counts["early locks"], counts
 
 
+# -- the other requests
+
+
+def fail_after_write(path, _writer):
+    with pytest.raises(ZeroDivisionError):
+        get(path, lambda: count_view() / 0)
+
+
+EARLIER_RUNS = {
+    "none": lambda *_: None,
+    "wrote": lambda path, _: get(path, count_view),
+    "failed otherwise": fail_after_write,
+    "caught a conflict": lambda path, far: get(path, lambda: (views(), far.execute(WRITE), STEPS["cache"]())),
+    "lost a race, then read": lambda path, far: (lose_race(path, far), get(path, views)),
+    "lost a race": lose_race,
+}
+
+OTHER_REQUESTS = {
+    "order": ("POST", "/b/2", count_view),
+    "login": ("POST", "/plain", new_session),
+    "counter": ("GET", "/b/2", count_view),
+    "other page": ("GET", "/b/2", views),
+    "same page": ("GET", "/a/2", views),
+}
+
+
+def compare_others(folder, seed):
+    """Send another request in the middle of a GET block. If it succeeds with a file, it must have the same result.
+
+    The guide lists one exception for these steps: a block that has lost a race.
+    """
+
+    def send(wrapper, timeout_s, method, path, step):
+        found, bodies[path] = [], lambda: found.append(step())
+        connections["default"] = wrapper.copy()
+        with (
+            closing(connection),
+            patch.object(Transaction, "_run", autospec=True, side_effect=Transaction._run) as at_leader,
+        ):
+            connection.ensure_connection()
+            rows(f"PRAGMA busy_timeout = {timeout_s * 1000:.0f}")
+            try:
+                Client().generic(method, path)
+            except OperationalError:
+                return None
+        return "it has waited for the write lock" if step is views and at_leader.called else found
+
+    def outcome(wrapper, far, earlier, other, steps):
+        def body():
+            for each in "read", *steps:
+                STEPS[each]()
+            # The block does not end before the other request, so that need not wait for its lock.
+            timeout_s = 0 if wrapper is file or holds_lock() else HANG_S
+            found.append(thread.submit(send, wrapper, timeout_s, *OTHER_REQUESTS[other]).result())
+
+        found, connections["default"] = [], wrapper
+        if wrapper is ours:
+            await_local(host)
+        block_at.cache_clear()
+        EARLIER_RUNS[earlier]("/a/1", far)
+        far.execute("UPDATE topics SET views = 0")
+        bodies["/a/1"] = body
+        # A client would also raise the errors of the other thread's request.
+        assert Client(raise_request_exception=False).get("/a/1").status_code == 200
+        return found.pop()
+
+    random, ours, differences = Random(seed), connections["default"], []
+    with site(folder, 1) as host, plain_file(folder) as (file, writer), ThreadPoolExecutor(1) as thread:
+        for earlier, other, count in product(EARLIER_RUNS, OTHER_REQUESTS, (0, 2)):
+            case = earlier, other, random.sample(sorted(STEPS.keys() - {"large"}), count)
+            if (expected := outcome(file, writer, *case)) and outcome(ours, host.far, *case) != expected:
+                differences.append(case)
+    assert {earlier for earlier, *_ in differences} == {"lost a race"}, differences
+    assert all(other != "other page" for _, other, _ in differences), differences
+
+
+# -- the early lock
+
+
 def remember(folder):
-    """A block takes the lock before its reads exactly if its last run has tried to write."""
+    """A block takes the lock before its reads after a conflict has failed it, and until it runs without a write."""
+
+    def other_writer():
+        host.far.execute(WRITE)
+
+    def conflict():
+        if not holds_lock():
+            other_writer()
+        count_view()
 
     def is_early(path, *steps):
         def body():
@@ -270,7 +376,7 @@ def remember(folder):
                 step()
 
         found = []
-        with suppress(ZeroDivisionError):
+        with suppress(ZeroDivisionError, OperationalError):
             get(path, body, is_asgi=is_asgi)
         return found.pop()
 
@@ -282,18 +388,24 @@ def remember(folder):
 
     def two_blocks():
         helper(views)
-        helper(count_view)
+        with suppress(OperationalError):
+            helper(conflict)
 
     with site(folder, 1) as host:
         for settings.MIDDLEWARE, is_asgi in product([[], [f"{__name__}.middleware"]], [False, True]):
-            assert not is_early("/a/1", lambda: host.far.execute(WRITE), optional_write)
+            assert not is_early("/a/1", count_view)
+            assert not is_early("/a/1", other_writer, optional_write), "its write has met no conflict"
+            assert not is_early("/a/1", conflict), "it has committed despite its conflict"
             assert not is_early("/b/1"), "it has another route"
-            assert is_early("/a/2", count_view), "a refused write counts"
+            assert is_early("/a/2", count_view)
             assert is_early("/a/3", lambda: 1 / 0)
-            assert not is_early("/a/1", wrong_read, lambda: rows("SELECT * FROM sqlite_master"))
-            assert not is_early("/a/1"), "a savepoint or a read at the leader is no write"
+            assert not is_early("/a/1", conflict)
+            assert is_early("/a/1", wrong_read, lambda: rows("SELECT * FROM sqlite_master"))
+            assert not is_early("/a/1", conflict), "a savepoint or a read at the leader is no write"
+            get("/a/1", lambda: None, is_asgi=is_asgi)
+            assert not is_early("/a/1"), "a run without a statement has no write"
             if settings.MIDDLEWARE:
-                found = [is_early("/middleware", step) for step in (count_view, views, views)]
+                found = [is_early("/middleware", step) for step in (conflict, views, views)]
                 assert found == [False, True, False]
             locks = []
             get("/plain", two_blocks, is_asgi=is_asgi)
@@ -302,7 +414,7 @@ def remember(folder):
 
         is_asgi, before = False, views()[0]
         settings.MIDDLEWARE = [f"{__name__}.around_all"]
-        get("/c/1", count_view)
+        assert not is_early("/c/1", conflict)
         assert not is_early("/b/1"), "the route is known by the first statement of the middleware's block"
         with ThreadPoolExecutor(4) as threads:
             list(threads.map(get, ["/c/1"] * 20, [count_view] * 20))
@@ -314,49 +426,40 @@ def remember(folder):
         host.far.rollback()
 
 
-def renew(folder):
-    """A block that holds the lock shows the leader its reads, and still only loses the lock if they have changed."""
+def lose_lock(folder):
+    """A block that has lost its early lock reads on without waiting, and can write unless its reads have changed."""
 
     def body():
         before = views()
-        transaction = connection.connection._state.transaction
-        steps = transaction._attempt._number
-        assert views() == before
-        assert transaction._attempt._number > steps, "the leader does not take the read for a pause"
-        election(host)
-        host.far.execute(WRITE)
-        for step in order:
-            step()
-        assert views() == before
-
-    with site(folder, 3) as host, patch.object(router, "RENEW_NS", 0):
-        elect(host, 2)
-        for order in (views, blind_write), (blind_write, views):  # noqa: B007
-            await_local(host)
-            get("/a/1", count_view)
-            get("/a/1", body)
-        get("/a/1", count_view)
-        assert views()[0] == 5
-
-
-def renew_behind_writer(folder):
-    def body():
-        before = views()
+        assert holds_lock()
         election(host)
         host.far.execute("BEGIN IMMEDIATE")
         host.far.execute(WRITE)
-        assert views() == before
-        assert connection.connection._state.transaction.timeout_s == 0, "the read has waited for the writer"
-        host.far.rollback()
-        count_view()
+        with patch.object(Transaction, "_run", side_effect=AssertionError("the read needs the leader")):
+            assert views() == before
+        host.far.execute(end)
+        blind_write()
+        assert views()[0] == before[0] + (end == "ROLLBACK")
 
-    with site(folder, 3) as host, patch.object(router, "RENEW_NS", 0):
+    def late_conflict():
+        count_view()
+        election(host)
+        host.far.execute(WRITE)
+
+    with site(folder, 3) as host:
         elect(host, 2)
+        for end in "COMMIT", "ROLLBACK":  # noqa: B007
+            await_local(host)
+            lose_race("/a/1", host.far)
+            get("/a/1", body)
+        assert views()[0] == 4
+
+        with pytest.raises(OperationalError, match="locked"):
+            get("/b/1", late_conflict)
         await_local(host)
-        get("/a/1", count_view)
-        rows("PRAGMA busy_timeout = 5000")
-        get("/a/1", body)
-        assert views()[0] == 2
+        found = []
+        get("/b/1", lambda: views() and found.append(holds_lock()))
+        assert found == [False], "an early lock would not have prevented that conflict"
 
 
 def blind_write():

@@ -5,7 +5,7 @@ committed before the question. A *reader* is a worker's read-only connection, wh
 place in the program where a transaction begins. A read that *falls back* takes the way that it would take without the
 option.
 
-- `blocks`: which blocks of GET requests have tried to write in their last run.
+- `blocks`: which blocks of GET requests have lost a race, and so take the write lock first.
 - `confirmer`: the node's side, which gives or refuses confirmations. A client never loads it.
 - `freshness`: which confirmation a read needs.
 - `node_socket`: the worker's end of the socket.

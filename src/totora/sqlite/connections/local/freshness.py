@@ -43,10 +43,12 @@ class Request:
 
     uses_snapshots: whether its deferred transactions begin on a local snapshot, without the write lock.
     first_read: the value of `next_moment` at its first read, or 0 before that.
+    has_failed: whether Django has turned an exception of it into a response with the status 500.
     """
 
     uses_snapshots: bool = False
     first_read: int = 0
+    has_failed: bool = False
 
 
 class Question(NamedTuple):
