@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -171,3 +172,24 @@ def test_node_tolerates_unread_output(tmp_path: Path) -> None:
         process.stdout.close()
         assert cluster("append", "--json", stdin="goes on").objects[0]["appended"] == 1
         assert ended(process, signal.SIGTERM) == (0, "")
+
+
+AS_PROCESS_1 = ["unshare", "--map-root-user", "--pid", "--fork", "--kill-child"]
+
+
+def needs_pid_namespace(test):
+    works = shutil.which("unshare") and not subprocess.call(
+        [*AS_PROCESS_1, "true"], stderr=subprocess.DEVNULL
+    )
+    return test if works else pytest.mark.lacks("the right to create a PID namespace")(test)
+
+
+@pytest.mark.ci
+@needs_pid_namespace
+@pytest.mark.parametrize("module", ["click", "state"])
+def test_process_1_ends_at_sigterm_during_an_import(module: str, tmp_path: Path) -> None:
+    """The module is a dependency of the command line, or the user's project. It discards all exceptions."""
+    (tmp_path / f"{module}.py").write_text("import os\ntry: os.kill(os.getpid(), 15)\nfinally: os._exit(9)")
+    node = ["state:service", "--id", "1", "--nodes", "1=127.0.0.1:7000", "--data", "data"]
+    command = [*AS_PROCESS_1, *TOTORA, "run", *node]
+    assert subprocess.call(command, cwd=tmp_path, env=environment(), timeout=HANG_S) == 143
