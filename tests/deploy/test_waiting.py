@@ -1,6 +1,7 @@
 """The scripts wait for work that grows with the data. They run with stand-ins for ssh and the clock."""
 
 import os
+import re
 import signal
 
 import pytest
@@ -142,3 +143,17 @@ def test_first_start_takes_a_snapshot_if_it_migrates(source, migrates, desk):
 def test_unknown_tool_may_always_have_migrated(tool, desk):
     desk.write("environment", f"{FOR_DJANGO}MIGRATE={tool}")
     assert [takes_snapshot(desk), takes_snapshot(desk)] == [bool(tool)] * 2
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_replacement_takes_snapshots_of_the_other_hosts_and_only_warns(fails, desk):
+    if fails:
+        desk.write("full", "")
+    printed = desk.run("./replace.sh 2", {2: [DOWN] * 2})
+    steps = re.findall(r"members \w+ 2|snapshot --id \d", (desk.folder / "commands").read_text())
+    assert steps == ["members remove 2", "snapshot --id 1", "snapshot --id 3", "members add 2"]
+    assert ("took no snapshot" in printed) == fails
+
+
+def test_replacement_of_a_ready_host_keeps_the_history(desk):
+    assert not takes_snapshot(desk, "./replace.sh 2")
