@@ -16,6 +16,22 @@ IS_POSIX: Final = sys.platform != "win32"
 _FORBIDDEN_IN_NAMES: Final = re.compile(r'[<>:"|?*]')
 
 
+def processor() -> str:
+    """Return the kind of this host's processor as Linux names it, or "" if it is unknown.
+
+    Processors differ in the last bit of some floating-point results, as when SQLite converts a text to a number.
+    """
+    import platform  # Only nodes need this module, so clients do not load it.
+
+    name = platform.machine().lower()
+    return {"arm64": "aarch64", "amd64": "x86_64"}.get(name, name)
+
+
+def processors_differ(one: str, other: str) -> bool:
+    """Whether two results of `processor` are known to differ. Releases before 0.13.0 do not name theirs."""
+    return bool(one and other) and one != other
+
+
 def posix_refusal(what: str) -> str:
     return f"{what} needs Linux or macOS: on Windows, use WSL or a container"
 

@@ -13,7 +13,7 @@ from typing import Final, Self
 import msgspec
 
 from ...raft.core.batch import Batch, Kind
-from ...raft.wire.recorded import LargeRecorded, Recorded, Step, StepWithResults, decode_recorded
+from ...raft.wire.recorded import Recorded, Step, StepWithResults, decode_recorded
 from ...types import LogIndex
 from .pieces import OF_RECORD, is_first_piece
 
@@ -52,9 +52,9 @@ class EncodedSteps:
             end = start + _LENGTH.unpack_from(self.data, end)[0]
             yield _DECODE(self.data[start:end])
 
-    def entry_for(self, outcome: Recorded) -> LargeRecorded:
+    def entry_for(self, outcome: Recorded) -> Recorded:
         """Create the entry that follows the chunks of these statements in the log, and has their checksum."""
-        return LargeRecorded(**msgspec.structs.asdict(outcome), steps_checksum=zlib.crc32(self.data))
+        return msgspec.structs.replace(outcome, steps_checksum=zlib.crc32(self.data))
 
 
 class AfterPieces(bytes):

@@ -1,4 +1,4 @@
-"""`EngineSnapshot`: takes a snapshot at the first start of a `SqliteMachine` with another version or build of SQLite.
+"""`EngineSnapshot`: takes a snapshot at the first start of a `SqliteMachine` with another SQLite or processor.
 
 A rebuild repeats the entries after the last snapshot. Only the SQLite that has applied them is sure to give the same rows.
 """
@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from ...raft.system.platforms import processors_differ
 from ...raft.system.worker import ignore
 from ..replica.context import Context
 from .auditor import StoredAuditor
@@ -32,8 +33,11 @@ class EngineSnapshot:
             # The present SQLite builds the whole file, so no extra snapshot is needed.
             self._audit.snapshot_engine = self._engine
         # Forget which SQLite has taken the last snapshot, because a return to the former SQLite needs a snapshot too.
-        elif self._audit.snapshot_engine != self._engine:
+        elif self._audit.snapshot_engine != self._engine or processors_differ(
+            self._audit.processor, data.processor
+        ):
             self._audit.snapshot_engine = ""
+        self._audit.processor = data.processor if data.has_own_file else ""
 
     def tick(self) -> None:
         context, now = self._context, self._context.clock.now_ns()

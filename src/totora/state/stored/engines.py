@@ -12,11 +12,12 @@ import msgspec
 
 from ...raft.core.batch import Batch, Kind
 from ...raft.node.node_context import NodeContext
+from ...raft.system.platforms import processors_differ
 from ...types import NodeId, Term
 
 
 class _Announcement(msgspec.Struct, frozen=True):
-    """The leader's database engine and the checksums of its migration scripts, as it announces them in the log.
+    """The leader's database engine, its processor and the checksums of its migration scripts, as it announces them in the log.
 
     It is not encoded as an array, so it cannot be mistaken for a checksum entry.
     """
@@ -24,6 +25,7 @@ class _Announcement(msgspec.Struct, frozen=True):
     leader: NodeId
     engine: str
     scripts: dict[int, str] = {}
+    processor: str = ""
 
 
 _DECODE: Final = msgspec.msgpack.Decoder(_Announcement).decode
@@ -34,10 +36,11 @@ class EngineCheck:
 
     engine: the machine's description of its engine, which is empty if it has none.
     scripts: the checksums of its migration scripts, by version.
+    processor: this host's kind of processor.
     """
 
-    def __init__(self, node: NodeContext, engine: str, scripts: dict[int, str]) -> None:
-        self._scripts = scripts
+    def __init__(self, node: NodeContext, engine: str, scripts: dict[int, str], processor: str) -> None:
+        self._scripts, self._processor = scripts, processor
         self._node, self._raft, self._engine = node, node.engine.raft, engine
         self._announced: tuple[Term, frozenset[NodeId]] = 0, frozenset()
         """The term in which this leader last logged its database engine, and the members connected ever since."""
@@ -63,7 +66,7 @@ class EngineCheck:
         term, members = self._announced
         if linked and (term != raft.current_term or not linked <= members):
             last_index = raft.log.last_index
-            own = _Announcement(raft.id, self._engine, self._scripts)
+            own = _Announcement(raft.id, self._engine, self._scripts, self._processor)
             self._node.engine.keep_time(msgspec.msgpack.encode(own))
             if raft.log.last_index == last_index:
                 # The leader cannot append now, so the next tick tries again.
@@ -85,6 +88,14 @@ class EngineCheck:
             self.foreign_term = batch.term
         if batch.term != self._raft.current_term:
             return
+        # Another processor is only logged, once in each term. As a `difference`, it would fail `status --check` and
+        # all deploys until a host is replaced.
+        if batch.term != self._difference_term and processors_differ(self._processor, leader.processor):
+            why = (
+                f"its processor is {self._processor}, and that of node {leader.leader} is {leader.processor}, so "
+                "floating-point numbers may differ in their last digit: use one kind of processor on all members"
+            )
+            self._node.log("warning", "engine_differs", why=why)
         before, self._difference_term = self._difference, batch.term
         self._difference = None if leader.leader == self._raft.id else self._difference_from(leader)
         if self.difference not in (None, before):
