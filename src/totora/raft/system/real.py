@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 import random
 import ssl
 from collections.abc import Mapping, Sequence
@@ -20,7 +19,7 @@ from ...ports import Ports
 from ...types import Address, NodeId
 from .clock import LoopClock
 from .descriptors import has_spare, is_half_free
-from .disk import RealDisk
+from .disk import RealDisk, without_links
 from .expiry import certificates_in_use
 from .log_messages import WarningAges, log_event
 from .machine_directory import disk_usage, machine_directory
@@ -111,7 +110,7 @@ def node_ports(
     if data_dir is not None and not IS_POSIX:
         log_event(logging.WARNING, "development_only", {"path": fspath(data_dir)})
     ports = real_ports(data_dir, tls, other_addresses=other_addresses, hidden=hidden)
-    note = None if data_dir is None else FileNote(os.path.abspath(data_dir))
+    note = None if ports.disk is None else FileNote(ports.disk.path)
     ports = replace(
         ports,
         calls=RealCallThreads(loop),
@@ -143,7 +142,7 @@ def real_ports(
         # The import is local, so that a client process does not load the storage modules.
         from .node_disk import NodeDisk
 
-        disk = NodeDisk(fspath(data_dir), hidden)
+        disk = NodeDisk(without_links(data_dir), hidden)
     return Ports(
         network=AsyncioNetwork(tls, nodes, other_addresses),
         clock=LoopClock(loop),
@@ -158,5 +157,5 @@ def real_ports(
         may_invite=is_half_free,
         missing_file=None if disk is None else disk.missing_file,
         machine_thread=RealMachineThread(loop, "totora-machine"),
-        machine_directory=partial(machine_directory, None if data_dir is None else os.path.abspath(data_dir)),
+        machine_directory=partial(machine_directory, None if disk is None else disk.path),
     )
