@@ -75,6 +75,23 @@ def test_invalid_file_is_reported(name: str, garbage: bytes, files: list[Path]) 
     assert refusal(files) == f"tls: the {name} {file} holds none that can be used: give a PEM file"
 
 
+@pytest.mark.parametrize("name", POSITIONS)
+@pytest.mark.parametrize(
+    ("indent", "end", "encoding", "cause"),
+    [
+        ("  ", "\n", "ascii", "indented"),
+        ("\t", "\r\n", "utf-8-sig", "indented"),
+        ("", "\r\n", "utf-16", "UTF-16"),
+        ("", "\n", "utf-16-be", "UTF-16"),
+        ("", "\r", "ascii", "CR alone"),
+    ],
+)
+def test_file_that_looks_correct_is_explained(name, indent, end, encoding, cause, files):
+    file = files[POSITIONS[name]]
+    file.write_bytes("".join(indent + line + end for line in file.read_text().splitlines()).encode(encoding))
+    assert cause in refusal(files).partition(f"the {name} {file} ")[2]
+
+
 def test_swapped_files_are_reported(files: list[Path]) -> None:
     certificate, key, authority = files
     assert f"the certificate {key} holds none" in refusal([key, certificate, authority])
