@@ -41,6 +41,7 @@ class Reason(StrEnum):
     OTHER_CLUSTER = "other_cluster"
     OTHER_ENTRY_TYPE = "other_entry_type"
     EMPTY_MEMBER = "empty_member"  # The refusing node has no data, although the dialler has it as a member.
+    NOT_IN_DNS = "not_in_dns"  # The dialler cannot resolve the name of the other node.
 
     # These reasons say what a sentence in a node's status is about.
     WAITS_TO_BE_ADDED = "waits_to_be_added"

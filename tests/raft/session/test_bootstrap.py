@@ -415,6 +415,23 @@ def test_missing_nodes_are_explained() -> None:
     assert waits(founding) == "2 of 3 nodes are here (1, 3); more: no such name"
 
 
+@pytest.mark.parametrize(("used", "unused"), [("10.0.0.", "fd00::"), ("fd00::", "10.0.0.")])
+@pytest.mark.parametrize(
+    "but", [None, "own node is not found", "one answers", "one refuses", "one is awaited"]
+)
+def test_only_a_wholly_silent_family_is_ignored(used: str, unused: str, but: str | None) -> None:
+    founding = Bootstrap(member(1), EXPECT)
+    ids = (2, 3) if but == "own node is not found" else (1, 2, 3)
+    founding.set_addresses([(f"{net}{id}", 7000) for net in (used, unused) for id in ids], {})
+    for id in ids:
+        founding.heard((f"{used}{id}", 7000), present(id, seen=digest_of(LIST)))
+        if id != 3 or but != "one is awaited":
+            founding.missed((f"{unused}{id}", 7000), "no answer", is_silent=id != 3 or but != "one refuses")
+    if but == "one answers":
+        founding.heard((f"{unused}3", 7000), present(3, seen=digest_of(LIST)))
+    assert isinstance(founding.step(), Wait if but else Promise)
+
+
 def test_silent_address_prevents_promise() -> None:
     """A node that does not respond may belong to a cluster."""
     founding = all_here(seen=digest_of(LIST))

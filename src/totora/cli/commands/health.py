@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import http.client
+import socket
 import ssl
 import time
 from typing import Final
@@ -86,6 +87,8 @@ def _ask(
         return Explanation(f"nothing listens there: start the node with --http {format_address(address)}")
     except (http.client.HTTPException, ConnectionResetError, UnicodeError):
         return Explanation(_OTHER if contexts is not None else _ENCRYPTED)
+    except socket.gaierror as error:
+        return Explanation(f"cannot be found in DNS ({error.strerror})")
     except (OSError, ssl.SSLError) as error:
         return Explanation(error.strerror or str(error) or type(error).__name__)
     finally:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import socket
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -22,10 +21,11 @@ from ...facade.node import Node
 from ...facade.service.service import Service, for_new_cluster
 from ...raft.storage.identity import IDENTITY, read_identity
 from ...raft.system.breakpoints import dev_ports
-from ...raft.system.disk import RealDisk
+from ...raft.system.disk import RealDisk, without_links
 from ...raft.system.platforms import IS_POSIX, require_posix
 from ...raft.system.processes import stop_when_asked
 from ...raft.system.real import node_ports
+from ...raft.system.sockets import bound_to_loopback
 from ...state.determinism.checking import checking_side
 from ...state.machine.listing import required_plugin
 from ...types import Address, Membership, NodeId, format_address
@@ -170,7 +170,7 @@ def run(
     is_reloaded = dev and service is not None
     if options.data is not None and not is_reloaded:
         _require_no_node_above(data := options.data / "dev" if dev else options.data)
-        os.environ[LOCAL_DATA] = os.path.abspath(data)
+        os.environ[LOCAL_DATA] = without_links(data)
     if service is None:
         _run_reloader(options, command, grace_s)
     elif dev and (directory := DevDirectory.inherited()) is not None:
@@ -272,8 +272,8 @@ def _run_reloader(options: NodeOptions, command: Sequence[str], grace_s: float) 
 
 
 def _free_address() -> Address:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        return "127.0.0.1", probe.getsockname()[1]
+    with bound_to_loopback() as probe:
+        return probe.getsockname()[0], probe.getsockname()[1]
 
 
 def _run_dev_node(service: Service, options: NodeOptions, directory: DevDirectory) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
-import socket
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
@@ -14,6 +13,7 @@ from typing import Final, NoReturn
 import msgspec
 
 from ...raft.system.processes import WITHOUT_CTRL_C
+from ...raft.system.sockets import bound_to_loopback
 from ...types import Address, Entry, NodeId, NodeStatus
 from .node import Setup
 
@@ -223,12 +223,11 @@ def free_addresses(count: int) -> dict[NodeId, Address]:
 
     The system does not choose the ports, because it could use the same port for an outgoing connection before the node listens.
     """
-    ports: list[int] = []
+    found: list[Address] = []
     with contextlib.ExitStack() as stack:
         for port in random.SystemRandom().sample(PORTS, len(PORTS)):
             with contextlib.suppress(OSError):
-                stack.enter_context(socket.create_server(("127.0.0.1", port)))
-                ports.append(port)
-            if len(ports) == count:
+                found.append(stack.enter_context(bound_to_loopback(port)).getsockname()[:2])
+            if len(found) == count:
                 break
-    return {id: ("127.0.0.1", port) for id, port in enumerate(ports, 1)}
+    return dict(enumerate(found, 1))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -114,6 +115,8 @@ class ClientEnd(StreamEnd):
     gone: called when the network has released the stream.
     progress: learns when data arrives. It is None if nobody watches the node's progress.
     handshake_ns: how long it took to connect and to be welcomed.
+    obstacle: what has kept the stream from opening so far, such as a slow lookup in DNS, or None.
+    is_late: whether the stream has ended because a timeout expired.
     """
 
     def __init__(
@@ -142,10 +145,17 @@ class ClientEnd(StreamEnd):
         self._ended: Callable[[ClientEnd, str | Refusal], None] | None = ended
         self._why: str | Refusal | None = None
         self._silent = True
+        self.obstacle: str | None = None
+        self.is_late = False
+
+    def delayed(self, error: Exception) -> None:
+        """Remember the error to report if a timeout expires now. The real network calls this while it connects."""
+        self.obstacle = None if isinstance(error, TimeoutError) else _reason(error)
 
     # -- ports.StreamHandler
 
     def connected(self, stream: Stream) -> None:
+        self.obstacle = None
         super().connected(stream)
         if not self.closed:
             stream.write(encode_handshake(self._identity.hello()))
@@ -228,7 +238,8 @@ class ClientEnd(StreamEnd):
     def _end(self, why: str) -> None:
         ended, self._ended = self._ended, None
         if ended is not None:
-            ended(self, self._why or why)
+            self.is_late = (self._why or why) == LATE
+            ended(self, self.obstacle if self.is_late and self.obstacle else self._why or why)
 
 
 def _reason(error: Exception) -> str:
@@ -237,6 +248,8 @@ def _reason(error: Exception) -> str:
             return "connection refused"
         case TimeoutError():
             return LATE
+        case socket.gaierror(strerror=str(why)):
+            return why
         case TlsFailed():
             return str(error)
         case ConnectionError():

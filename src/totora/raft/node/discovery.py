@@ -23,6 +23,8 @@ from ..core.configuration import Configuration, Member
 from ..links.streams import Accepted, StreamEnd
 from ..session.bootstrap import Begin, Bootstrap, Join, Promise, Wait
 from ..storage.identity import DataDirectory, open_directory
+from ..system.resolving import late_lookup
+from ..system.tls import TlsFailed
 from ..system.worker import on_worker
 from ..wire import codec
 from ..wire.handshake import VERSION_MAX, Hello, Refusal, certificate_refusal, encode_handshake
@@ -65,8 +67,10 @@ class _Inquiry(StreamEnd):
         self._hello = hello
         self._answered = answered
         self.failure: str | None = None
+        self.opened = False
 
     def connected(self, stream: Any) -> None:
+        self.opened = True
         super().connected(stream)
         if not self.closed:
             stream.write(encode_handshake(self._hello))
@@ -246,7 +250,7 @@ class BootstrapRunner:
             try:
                 addresses |= dict.fromkeys(await self._within(self._discovery.resolve(name), RESOLVE_NS))
             except (OSError, UnicodeError) as error:
-                unresolved[name[0]] = _why(error)
+                unresolved[name[0]] = _why(late_lookup() if isinstance(error, TimeoutError) else error)
         self._bootstrap.set_addresses(addresses, unresolved)
         self._of_another_type = None
         for address in addresses:
@@ -338,7 +342,8 @@ class BootstrapRunner:
         elif isinstance(end, _Inquiry) and (address := self._asked.pop(end, None)) is not None:
             del self._asking[address]
             if end.failure != "":
-                self._bootstrap.missed(address, end.failure or _why(end.error))
+                is_silent = not (end.opened or isinstance(end.error, TlsFailed))
+                self._bootstrap.missed(address, end.failure or _why(end.error), is_silent=is_silent)
             if not self._asking and self._round is not None and not self._round.done():
                 self._round.set_result(None)
 

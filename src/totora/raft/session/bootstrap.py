@@ -76,6 +76,7 @@ class Bootstrap:
         self.expect = expect
         self.promised = promised
         self._answers: dict[Address, Present | str] = {}
+        self._silent: set[Address] = set()
         self._unresolved: dict[str, str] = {}
         self._promises: dict[bytes, bytes] = {}
 
@@ -90,18 +91,24 @@ class Bootstrap:
                 "these nodes only"
             )
         self._answers = {address: self._answers.get(address, "no answer yet") for address in found}
+        self._silent.intersection_update(found)
         self._unresolved = dict(unresolved)
 
     def heard(self, address: Address, present: Present) -> None:
         """Record the answer of the node at this address. It must have been asked after this node was started."""
         if address in self._answers:
             self._answers[address] = present
+            self._silent.discard(address)
         self._note(present)
 
-    def missed(self, address: Address, why: str) -> None:
-        """Record that no node answered at this address."""
+    def missed(self, address: Address, why: str, *, is_silent: bool = True) -> None:
+        """Record that no node has introduced itself at this address.
+
+        is_silent: nothing has accepted the connection. Otherwise a node may be there, which refuses this one.
+        """
         if address in self._answers:
             self._answers[address] = why
+            self._silent = self._silent | {address} if is_silent else self._silent - {address}
 
     def promised_durably(self, members: tuple[Member, ...]) -> None:
         assert not self.promised, "a directory promises once"
@@ -242,7 +249,7 @@ class Bootstrap:
         silent += [
             (format_address(address), answer)
             for address, answer in self._answers.items()
-            if isinstance(answer, str)
+            if isinstance(answer, str) and not self._is_family_unused(address)
         ]
         if len(others) + 1 != self.expect or silent:
             awaited = f"{len(others) + 1} of {self.expect} nodes are here ({_ids(self._all())})"
@@ -253,6 +260,16 @@ class Bootstrap:
         except ConfigurationError as error:
             return str(error)
         return None
+
+    def _is_family_unused(self, address: Address) -> bool:
+        """Whether all addresses of this one's family, IPv4 or IPv6, are silent, and this node answers in the other.
+
+        A name may list each host in both families, although the nodes listen in one. Only this node's own answer shows
+        which one that is.
+        """
+        family = (each for each in self._answers if (":" in each[0]) == (":" in address[0]))
+        found = (each.store_id for each in self._answers.values() if isinstance(each, Present))
+        return self._silent.issuperset(family) and self.me.store_id in found
 
     def _others(self) -> list[tuple[Address, Present]]:
         """Return the other nodes that answer, each once, because a node may have several addresses."""

@@ -57,7 +57,8 @@ def _explain_cluster(
                 f"; the voters are changing from {old} to {new}, and meanwhile a majority of each is needed"
             )
         if refused := sorted((voters - reachable) & refusals.keys()):
-            why += f"; a connection to node {refused[0]} was refused: {refusals[refused[0]].text}"
+            outcome = "has failed" if refusals[refused[0]].means(Reason.NOT_IN_DNS) else "was refused"
+            why += f"; a connection to node {refused[0]} {outcome}: {refusals[refused[0]].text}"
         return Explanation(why)
     match raft.role:
         case Leader() as leader if raft.commit_index < leader.first_index:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import socket
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, TypeVar
 
 from ...types import Address
-from .resolving import AddrInfo, look_up
+from .resolving import AddrInfo, is_name, late_lookup, look_up
 
 HEAD_START_S: Final = 0.25
 """How long to wait for the lookup, and then for each address, before the next address is tried at the same time."""
@@ -23,6 +24,18 @@ def task_of(coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
     return asyncio.Task(coroutine, loop=asyncio.get_running_loop())
 
 
+def _progress(error: Exception) -> int:
+    """Return a number that is higher the further an attempt got before this error."""
+    code = getattr(error, "errno", None)
+    if isinstance(error, socket.gaierror):
+        return 0  # No address is known.
+    if code in (errno.ENETUNREACH, errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT):
+        return 1  # Nothing has left this host.
+    if isinstance(error, TimeoutError) or code == errno.EHOSTUNREACH:
+        return 2  # The other host has not answered.
+    return 3 if isinstance(error, ConnectionRefusedError) else 4
+
+
 class Dialler:
     """Finds the first address of a host that answers, and remembers it.
 
@@ -33,20 +46,27 @@ class Dialler:
         self._last: dict[Address, AddrInfo] = {}
 
     async def connect(
-        self, address: Address, connect_to: Callable[[AddrInfo], Coroutine[Any, Any, bool]]
+        self,
+        address: Address,
+        connect_to: Callable[[AddrInfo], Coroutine[Any, Any, bool]],
+        delayed: Callable[[Exception], None] = lambda obstacle: None,
     ) -> None:
         """Connect to the first address that answers.
 
         connect_to: connects to one address, and returns False if another one was faster.
+        delayed: is told before each wait which error to report if a timeout ends that wait.
 
-        Raises OSError with the reason of the last attempt.
+        Raises the OSError of the attempt that got furthest. An address that this host cannot use would otherwise hide
+        the real fault, such as a wrong certificate.
         """
         last = self._last.get(address)
         lookup = task_of(look_up(address, socket.SOCK_STREAM))
         attempts: dict[asyncio.Task[bool], AddrInfo] = {}
         infos: list[AddrInfo] = []
-        error: BaseException | None = None
+        errors: list[Exception] = []
         try:
+            if is_name(address[0]):
+                delayed(late_lookup())
             await asyncio.wait([lookup], timeout=HEAD_START_S)
             if last is not None and not (lookup.done() and lookup.exception() is None):
                 infos = [last]
@@ -57,18 +77,20 @@ class Dialler:
                     attempt = task_of(connect_to(info))
                     attempts[attempt] = info
                     running.add(attempt)
+                if attempts:
+                    delayed(max([*errors, TimeoutError()], key=_progress))
                 done, running = await asyncio.wait(
                     running, timeout=HEAD_START_S if infos else None, return_when=asyncio.FIRST_COMPLETED
                 )
                 for task in done:
-                    if (failure := task.exception()) is not None:
-                        error = failure
+                    if isinstance(failure := task.exception(), Exception):
+                        errors.append(failure)
                     elif task is lookup:
                         infos += [info for info in lookup.result() if info not in attempts.values()]
                     elif task.result():
                         self._remember(address, attempts[task])
                         return
-            raise error or OSError("no address is known for it")
+            raise max(errors, key=_progress, default=OSError("no address is known for it"))
         finally:
             for task in (lookup, *attempts):
                 task.cancel()

@@ -19,6 +19,8 @@ from .resolving import AddrInfo
 
 BACKLOG: Final = 1024
 
+_NOT_ON_THIS_HOST: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
+
 
 def tune(sock: socket.socket, *, idle_s: int, interval_s: int, timeout_ms: int = 0) -> None:
     """Set the options of a TCP socket, so that it sends small messages at once, and notices if the other host has gone.
@@ -73,6 +75,8 @@ async def connect(
     family, *_, address = info
     if IS_POSIX:
         host, port = address[:2]
+        if family == socket.AF_INET6 and address[3]:  # A link-local address is useless without its interface.
+            host = f"{host}%{address[3]}"
         await loop.create_connection(
             lambda: protocol, host, port, family=family, ssl=tls, server_hostname=name
         )
@@ -99,12 +103,12 @@ def bound(found: AddrInfo) -> socket.socket:
             # one port.
             if IS_POSIX:
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            if family == socket.AF_INET6:
-                sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         else:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4 << 20)
             # On macOS, the send buffer limits the size of a datagram, to 9 KiB by default.
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 256 << 10)
+        if name[0] == "::":  # IPv4 has a socket of its own on the same port (`look_up`).
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         sock.bind(name)
         if kind == socket.SOCK_STREAM:
             # Listen at once to detect a conflict: two sockets may be bound to one address, but only one can listen.
@@ -113,6 +117,16 @@ def bound(found: AddrInfo) -> socket.socket:
         sock.close()
         raise
     return sock
+
+
+def bound_to_loopback(port: int = 0) -> socket.socket:
+    """Return a socket that listens on 127.0.0.1, or on ::1 if this host has no IPv4. Raises OSError."""
+    try:
+        return socket.create_server(("127.0.0.1", port))
+    except OSError as error:
+        if error.errno not in _NOT_ON_THIS_HOST:
+            raise
+    return socket.create_server(("::1", port), family=socket.AF_INET6)
 
 
 def all_bound(infos: Sequence[AddrInfo]) -> list[socket.socket]:
@@ -129,7 +143,7 @@ def all_bound(infos: Sequence[AddrInfo]) -> list[socket.socket]:
             try:
                 sockets.append(bound((family, kind, protocol, text, (name[0], port, *name[2:]))))
             except OSError as error:
-                if error.errno not in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT):
+                if error.errno not in _NOT_ON_THIS_HOST:
                     raise
                 missing = error
         if not sockets:
