@@ -50,7 +50,7 @@ BUGS: Final = (
         [
             (
                 ClusterConnection._ended,
-                "if why == LATE:",
+                "if end.is_late:",
                 "if why != LATE:\n        self._limits.grown.clear()\n    else:",
             )
         ],
