@@ -51,7 +51,7 @@ BUGS: Final = (
             (
                 ClusterConnection._ended,
                 "if end.is_late:",
-                "if why != LATE:\n        self._limits.grown.clear()\n    else:",
+                "if not end.is_late:\n        self._limits.grown.clear()\n    else:",
             )
         ],
         ["each client advances"],
