@@ -103,4 +103,5 @@ wait_while_busy
 snapshot_if_migrated
 echo "Taking a backup."
 on "$FIRST" "totora-backup; as-service totora status"
+for id in $IDS; do check_from_balancers "$id"; done
 [ ! -e rows ] || printf '\nCheck that production had these numbers of rows:\n%s\n' "$(cat rows)"
