@@ -47,16 +47,22 @@ spec:
     spec:
       # --grace of totora run, and 30 s for --drain and the node. SIGKILL follows.
       terminationGracePeriodSeconds: 90
-      securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000}
+      # Process 1 ignores SIGTERM while it has no handler, and must remove the zombies that
+      # kubectl exec leaves. With this setting, the pause container of Kubernetes is process 1.
+      shareProcessNamespace: true
+      # The Pod Security level restricted needs this, and the securityContext of each container.
+      securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, seccompProfile: {type: RuntimeDefault}}
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: raft}}}
       initContainers:
         # Without this wait, new volumes would form an empty cluster that looks healthy.
+        # The file stopped keeps the node of a new pod from starting, as totora recover requires.
         - name: setup
           image: your/totora
-          command: [sh, -c, "until [ -e /data/raft ]; do sleep 1; done"]
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+          command: [sh, -c, "until [ -e /data/raft ] && [ ! -e /data/stopped ]; do sleep 1; done"]
           envFrom:
             - configMapRef: {name: raft}
             - secretRef: {name: site, optional: true}
@@ -65,11 +71,15 @@ spec:
       containers:
         - name: raft
           image: your/totora
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           command: [totora]
           # With SQLAlchemy, the service is totora.sqlite.default:service. For keys and locks
-          # alone, use the image of deploy/Dockerfile, and serve with the options of the second line.
+          # alone, use the image of deploy/Dockerfile, and serve with the options before --supervised.
+          # The probes have no certificate, so port 8080 needs both options for plain text.
+          # With certificates, the traffic between nodes is still encrypted.
           args: [run, "totora.django:service",
-            --discover, "raft:7000", --expect, "3", --data, /data/raft, --http, "0.0.0.0:8080",
+            --discover, "raft:7000", --expect, "3", --data, /data/raft,
+            --http, "0.0.0.0:8080", --http-plaintext, --insecure-plaintext,
             --supervised, --probe, "http://127.0.0.1:8000/healthz", --,
             gunicorn, shop.wsgi, --workers, "2", --threads, "4", --graceful-timeout, "55", --bind, "0.0.0.0:8000"]
           env:
@@ -100,12 +110,17 @@ spec:
             requests: {cpu: 250m, memory: 256Mi}
           volumeMounts:
             - {name: data, mountPath: /data}
+            - {name: certs, mountPath: /certs, readOnly: true}
+      volumes:
+        # Only TLS needs this Secret.
+        - {name: certs, secret: {secretName: raft-certs, optional: true, defaultMode: 0440}}
   volumeClaimTemplates:
     - metadata:
         name: data
       spec:
         accessModes: [ReadWriteOnce]
         resources:
+          # Enter eight times the size that your database will reach. Kubernetes refuses a later change here.
           requests: {storage: 1Gi}
 ---
 # With these variables, totora and manage.py also find the cluster under kubectl exec.
@@ -116,6 +131,8 @@ metadata:
 data:
   TOTORA_NODES: 1=raft-0.raft:7000,2=raft-1.raft:7000,3=raft-2.raft:7000
   TOTORA_INSECURE_PLAINTEXT: "1"
+  # The former image can start again until you run totora finalize.
+  TOTORA_HOLD: "1"
 ---
 # Unlike the Service raft, this one has only the pods that are ready.
 apiVersion: v1
@@ -157,10 +174,12 @@ spec:
     metadata:
       labels: {app: admin, raft-client: "true"}
     spec:
-      securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000}
+      shareProcessNamespace: true
+      securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: admin
           image: your/totora
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           command:
             - sh
             - -c
@@ -181,8 +200,10 @@ spec:
             exec: {command: [test, -e, /tmp/saved]}
           volumeMounts:
             - {name: backups, mountPath: /backups}
+            - {name: certs, mountPath: /certs, readOnly: true}
       volumes:
         - {name: backups, persistentVolumeClaim: {claimName: backups}}
+        - {name: certs, secret: {secretName: raft-certs, optional: true, defaultMode: 0440}}
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim

@@ -8,6 +8,7 @@ from tests.machinery.pages import ROOT, block, guide
 
 PAGE: Final = guide("deployment")
 NEXT_PAGE: Final = guide("running-a-site")
+REFERENCE: Final = (ROOT / "docs/reference/deployment.md").read_text()
 DEPLOY: Final = ROOT / "deploy"
 
 COMMANDS: Final = [

@@ -1,6 +1,8 @@
 """`deploy/kubernetes.yaml` and its update script, with the real API server and controllers. The test plays the kubelet."""
 
+import json
 import os
+import re
 import shlex
 import subprocess
 import threading
@@ -12,6 +14,8 @@ import pytest
 from support.etcd import Cluster
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import TOTORA
+from tests.deploy.manifest import CREATE_CERTIFICATES, CREATE_SECRET, PLAIN, SECRET, STEPS, WITH_TLS
+from tests.deploy.page import REFERENCE
 from tests.etcd.clients.kubernetes import POLL_S, ControlPlane
 from tests.machinery.pages import ROOT, block, guide
 from totora.cli.commands.status import status
@@ -172,3 +176,58 @@ def test_update_never_stops_a_second_pod(tmp_path, capfd):
         status.parse_args(context, last_check.partition(" -- totora status ")[2].split())
     assert context.params["stopping"] == 3
     assert context.params["nodes"][3] == ("raft-2.raft", 7000)
+
+
+def test_manifest_applies_over_that_of_0_12_0_in_a_restricted_namespace(tmp_path):
+    """It also runs the manual's other commands of kubectl that need no container."""
+
+    def run(commands, stdin=""):
+        kubectl = f'kubectl() {{ {shlex.join(control.kubectl_command)} "$@"; }}\n'
+        command = ["bash", "-eo", "pipefail", "-c", kubectl + commands]
+        return subprocess.check_output(command, cwd=tmp_path, input=stdin, text=True, timeout=3 * HANG_S)
+
+    def pod_ids():
+        return {pod["metadata"]["uid"] for pod in control.ask("GET", PODS).content["items"]}
+
+    def revision():
+        path = "/apis/apps/v1/namespaces/default/statefulsets/raft"
+        return control.ask("GET", path).content["status"]["updateRevision"]
+
+    released = subprocess.check_output(["git", "show", "c2ecdf7:deploy/kubernetes.yaml"], cwd=ROOT, text=True)
+    storage = {
+        "apiVersion": "storage.k8s.io/v1",
+        "kind": "StorageClass",
+        "metadata": {"name": "disks", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
+        "provisioner": "example.com/disks",
+        "allowVolumeExpansion": True,
+    }
+    apply = "kubectl apply --warnings-as-errors -f -"
+    with Store(tmp_path, 1) as store:
+        control = ControlPlane(store, (), tmp_path)
+        with control.running():
+            run(apply, json.dumps(storage))
+            run("kubectl label namespace default pod-security.kubernetes.io/{enforce,warn}=restricted")
+            assert "would violate PodSecurity" in run("kubectl apply -f - 2>&1", released)
+            run(apply, PLAIN)
+            with control.controllers("statefulset,deployment,replicaset,serviceaccount"):
+                eventually_in_thread("all pods are admitted", lambda: len(pod_ids()) == 4, every_s=POLL_S)
+
+                run(CREATE_CERTIFICATES.replace("totora", shlex.join(TOTORA)))
+                run(CREATE_SECRET * 2)  # A renewal repeats it.
+                secret = control.ask("GET", "/api/v1/namespaces/default/secrets/raft-certs").content
+                assert secret["data"].keys() == SECRET.keys()
+                plain, before = pod_ids(), revision()
+                run(apply, WITH_TLS)
+                eventually_in_thread("the change is seen", lambda: revision() != before, every_s=POLL_S)
+                run(re.search("`(kubectl delete pods .*?)`", STEPS)[1])
+                eventually_in_thread("all are replaced", lambda: len(pod_ids() - plain) == 4, every_s=POLL_S)
+
+                before = revision()
+                run(block(STEPS, "sh", "rollout restart"))
+                eventually_in_thread("the pods are outdated", lambda: revision() != before, every_s=POLL_S)
+
+            assert "Forbidden" in run(f"! {apply} 2>&1", WITH_TLS.replace("storage: 1Gi", "storage: 20Gi"))
+            run(
+                """kubectl patch pvc data-raft-{0,1,2} --subresource status -p '{"status": {"phase": "Bound"}}'"""
+            )
+            assert run(block(REFERENCE, "sh", "patch pvc")).count(" patched\n") == 3
