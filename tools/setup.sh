@@ -7,6 +7,7 @@
 #   tools/setup.sh go         build/etcd and build/etcd-clients: etcd itself, and clients of its API
 #   tools/setup.sh etcd       the same, and further clients for tests/etcd: .venv-etcd and build/kubernetes
 #   tools/setup.sh sqlite     build/sqlite: two versions of SQLite, for the tests of its upgrade
+#   tools/setup.sh s3         build/s3: restic and a server for S3, for the test of copied backups
 # PYTHON=... names the interpreter; without it the first of python3, python3.15 ... python3.11 that will do is taken.
 set -eu
 
@@ -103,8 +104,14 @@ sqlite)
             echo "note: upgrades of SQLite are not tested, because micromamba cannot install $version" >&2
     done
     ;;
+s3)
+    printf '%-9s %s\n' setup 'build/s3, restic and SeaweedFS'
+    micromamba create --yes --quiet --prefix "$PWD/build/s3" --override-channels --channel conda-forge \
+        restic=0.18 seaweedfs=4.18 >/dev/null ||
+        echo 'note: copies to S3 are not tested, because micromamba cannot install restic and SeaweedFS' >&2
+    ;;
 *)
-    sed -n '2,10s/^# //p' "$0" >&2
+    sed -n '2,11s/^# //p' "$0" >&2
     exit 2
     ;;
 esac

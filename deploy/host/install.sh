@@ -30,9 +30,14 @@ END
 # Root loads these variables, so the service must not be able to change them.
 install -d -g totora -m 750 /etc/totora
 install -C -g totora -m 640 environment certs/* /etc/totora
+if [ -e restic.env ]; then
+    # Its keys can delete all copies of the backups, so the service must not read them.
+    install -C -m 600 restic.env /etc/totora
+    add_packages restic
+fi
 
 install -C -D -m 644 host/waiting.sh /usr/local/lib/totora/waiting.sh
-install -C -m 755 host/as-service host/restart-web host/restart-server host/totora-backup host/totora-nightly /usr/local/sbin
+install -C -m 755 host/as-service host/restart-web host/restart-server host/totora-backup host/totora-copy-backups host/totora-nightly /usr/local/sbin
 install -C -m 644 host/totora.sh /etc/profile.d
 install -C -m 644 web.service host/*.service host/*.timer /etc/systemd/system
 mkdir -p /etc/cron.d
