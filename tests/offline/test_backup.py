@@ -295,6 +295,16 @@ def test_full_disk_raises_and_leaves_no_files() -> None:
     assert disk.list() == []
 
 
+def test_backup_leaves_room_for_a_node_on_its_disk() -> None:
+    disk = WatchedDisk()
+    writer = BackupWriter(disk, "backup", details_of(None))
+    disk.capacity_bytes = 7 << 20
+    writer._put(bytes(1 << 20))
+    with pytest.raises(StorageError, match="free at least"):
+        writer._put(bytes(1 << 20))
+    writer.abandon()
+
+
 def writer_without_directory_sync(code: int, *, replace: bool = False) -> tuple[MemoryDisk, BackupWriter]:
     class Share(WatchedDisk):
         def sync_dir(self) -> None:

@@ -25,6 +25,7 @@ from ..raft.core.batch import Batch, Kind
 from ..raft.core.configuration import Configuration
 from ..raft.core.summary import LogSummary, Snapshot
 from ..raft.storage.etcd_files import is_etcd_snapshot
+from ..raft.storage.room import COMMIT_BYTES
 from ..raft.storage.segment import opened
 from ..raft.storage.snapshot_format import (
     DIGEST_BYTES,
@@ -347,8 +348,14 @@ class BackupWriter:
             self._before.update(piece)
         assert self._file is not None, "a file that is finished or abandoned is not written"
         with self._writing():
+            size_bytes = sum(map(len, pieces))
+            # A node may use this disk too, so leave room for its commits. The disk is asked once for each MiB. Some
+            # network file systems always report 0.
+            is_due = (self._end + size_bytes) >> 20 > self._end >> 20
+            if is_due and 0 < self._disk.free_bytes() < size_bytes + COMMIT_BYTES:
+                raise OSError(errno.ENOSPC, "too little space left")
             self._file.pwrite(pieces, self._end)
-            self._end += sum(map(len, pieces))
+            self._end += size_bytes
 
     def finish(self) -> BackupContents:
         """Complete the file, make it durable, verify it, and give it its final name. If this fails, the file is removed."""

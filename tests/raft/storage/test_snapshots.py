@@ -603,6 +603,23 @@ def test_snapshot_leaves_room_for_the_log() -> None:
     assert (disk.names, disk.open_files) == ({}, [])
 
 
+@pytest.mark.parametrize(
+    ("suffix", "file_mib", "left_mib"), [("snapshot", 8, 6), ("snapshot", 1, 2), ("checkpoint", 8, 8)]
+)
+def test_file_leaves_room_for_a_machine_on_disk(suffix: str, file_mib: int, left_mib: int) -> None:
+    """A snapshot frees the log, so it may use more of the reserve than a checkpoint, and a small one even more."""
+    disk = WatchedDisk()
+    files = SnapshotFiles(disk, suffix)
+    files.room.reserve_bytes, files.room.pending_bytes = 7 << 20, lambda: 1 << 20
+    snapshot = Snapshot(5, 2, file_mib << 20, b"")
+    disk.capacity_bytes = ((file_mib + left_mib) << 20) - 1
+    with pytest.raises(StorageError, match="no space left: free at least"):
+        files.receive(snapshot)
+    disk.capacity_bytes += 1
+    files.receive(snapshot).abandon()
+    assert not files.room.borrowed_bytes
+
+
 @pytest.mark.parametrize("free_bytes", [len(DATA) - 1, len(DATA) + 299_999])
 def test_download_is_refused_without_space(free_bytes: int) -> None:
     """The size is known before the first piece arrives. If there is enough space, it is allocated immediately."""

@@ -11,6 +11,7 @@
 - `record`: the records of which a segment consists.
 - `recovery`: opens a log: finds its segments, reads their content, and finds the beginning of a torn tail.
 - `reserve`: prepares the file for the next segment before it is needed.
+- `room`: shares a nearly full disk between committed entries and the files that can wait.
 - `scripts`: the checksums of the scripts that have built the tables of a `SqliteMachine`, in the file `SCRIPTS`.
 - `segment`: one file of the log, with a header block, records, and a footer once it is sealed.
 - `snapshot_format`: the format of a snapshot file: a header, parts, and an end block.
@@ -27,6 +28,7 @@ Words of this package:
 - A *mark* is a record without data, which says that all earlier records are synced.
 - The *salt* is a random number of each segment, with which each of its records begins.
 - The *reserve* is the prepared file for the next segment. The *active* segment is the one that is being written.
+  `Room.reserve_bytes` is something else: the free space that a state machine on disk keeps.
 - The *sparse index* of a segment has the file offsets of some of its batches.
 - A *label* is the first part of a checkpoint, which says where its state comes from.
 - A *shortage* is a lack of disk space or file descriptors.

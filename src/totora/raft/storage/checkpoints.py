@@ -21,6 +21,7 @@ from ...types import NUMBER_MAX, LogIndex, Term
 from ..core.configuration import Configuration
 from ..core.log import RaftLog, Recovered
 from ..core.summary import LogSummary, Snapshot
+from .room import Removable
 from .segment import named
 from .snapshots import SnapshotFiles, SnapshotWriter, index_of
 
@@ -115,6 +116,18 @@ class CheckpointFiles(SnapshotFiles):
     def _label_of(self, checkpoint: Snapshot) -> Label:
         label, *_ = islice(self.parts(checkpoint), 1)
         return msgspec.msgpack.decode(label, type=Label)
+
+    def allow_removal(self, checkpoint: Snapshot) -> None:
+        """Let `Room.clear` remove a checkpoint that only a backup needs."""
+        name = self.name_of(checkpoint)
+
+        def remove() -> None:
+            self._forget(checkpoint.last_included_index)
+            with named(self.disk, name, ends=False):
+                self.disk.remove(name)
+
+        if checkpoint in self.found():
+            self.room.backups[name] = Removable(checkpoint.size_bytes, remove)
 
     def keep_only(self, keep: Collection[Snapshot]) -> None:
         """Remove all checkpoints except those in `keep`, durably."""

@@ -12,11 +12,13 @@ segment has its own salt.
 
 from __future__ import annotations
 
+import errno
 from contextlib import AbstractContextManager, suppress
 from typing import Final
 
 from ...errors import StorageError
 from ...ports import Disk, File
+from .room import COMMIT_BYTES, Room
 from .segment import is_shortage, named, zero_fill
 
 RESERVE: Final = "reserve"
@@ -35,7 +37,8 @@ class Reserve:
     filled_bytes: how much of the new file is filled with zeros, or -1 if no file is being prepared.
     """
 
-    def __init__(self, disk: Disk, segment_bytes: int) -> None:
+    def __init__(self, disk: Disk, segment_bytes: int, room: Room) -> None:
+        self._room = room
         self._disk = disk
         self._segment_bytes = segment_bytes
         self._filling: File | None = None
@@ -43,9 +46,17 @@ class Reserve:
         self.ready = False
 
     @property
+    def allocated_bytes(self) -> int:
+        """The disk space that the next segment already has."""
+        return self._segment_bytes if self.ready or self._filling is not None else 0
+
+    @property
     def missing_bytes(self) -> int:
         """The disk space that must still be allocated for the next segment, and for files that grow."""
-        return SPARE_BYTES + (0 if self.ready or self._filling is not None else self._segment_bytes)
+        # If the log waits for space, the snapshot that would free it must not wait for the log.
+        if self._room.is_log_waiting:
+            return SPARE_BYTES
+        return SPARE_BYTES + self._segment_bytes - self.allocated_bytes
 
     def find(self) -> None:
         """Look for a file that an earlier start has prepared for the next segment, and remove an unfinished one."""
@@ -64,12 +75,24 @@ class Reserve:
         try:
             with self._named(RESERVE, self._segment_bytes, ends=False):
                 if self._filling is None:
+                    self._leave_room()
                     self._begin(self._segment_bytes)
                 self._fill()
         except StorageError as error:
             if is_shortage(error):
                 self._drop()
             raise
+
+    def _leave_room(self) -> None:
+        """Raise OSError if another segment would take the space that a state machine on disk needs sooner."""
+        room = self._room
+        if room.reserve_bytes:
+            kept_bytes = max(COMMIT_BYTES, room.reserve_bytes - room.borrowed_bytes) + room.pending_bytes()
+            # Some network file systems always report 0. On a disk that is really full, the allocation fails.
+            must_wait = 0 < self._disk.free_bytes() < self._segment_bytes + kept_bytes
+            room.is_log_waiting = must_wait and room.is_guarded
+            if must_wait:
+                raise OSError(errno.ENOSPC, "too little space left")
 
     def _drop(self) -> None:
         with suppress(OSError):
@@ -84,6 +107,8 @@ class Reserve:
                 self._finish()
             file = self._open(size_bytes) if self.ready else None
             if file is None:
+                if self._room.is_guarded and self._disk.free_bytes() < size_bytes + SPARE_BYTES:
+                    self._room.clear()
                 # Sync the size before the rename: a file with the final name is used without another sync.
                 self._begin(size_bytes).sync()
                 self._finish()
@@ -98,7 +123,12 @@ class Reserve:
 
     def need_bytes(self, size_bytes: int) -> int:
         """Return the free space that is needed for a segment of this size and the prepared file for its successor."""
-        return max(size_bytes, self._segment_bytes) + self._segment_bytes + SPARE_BYTES
+        return (
+            max(size_bytes, self._segment_bytes)
+            + self._segment_bytes
+            + SPARE_BYTES
+            + self._room.reserve_bytes
+        )
 
     def _named(self, name: str, size_bytes: int, *, ends: bool = True) -> AbstractContextManager[None]:
         return named(self._disk, name, need_bytes=self.need_bytes(size_bytes), ends=ends)

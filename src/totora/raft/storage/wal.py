@@ -28,6 +28,7 @@ from .reading import Segments
 from .record import RECORD_HEADER_BYTES, RecordType, encode_hard_state, encode_index, encode_record
 from .recovery import Extent, Kept, LogContents, Tail, recover, term_at
 from .reserve import RESERVE, Reserve
+from .room import Room
 from .segment import (
     FIRST_RECORD,
     FOOTER_BYTES,
@@ -96,6 +97,7 @@ class WriteAheadLog:
     configuration: the configuration of the cluster when the directory was created. It applies until the log contains another one.
     may_create: whether the directory is new. If it is not, the log must have at least one segment.
     threshold: see `Settings.threshold`.
+    room: what the log must leave free when it prepares a segment.
     """
 
     def __init__(
@@ -108,6 +110,7 @@ class WriteAheadLog:
         segment_bytes: int,
         may_create: bool,
         threshold: Threshold = default_threshold,
+        room: Room | None = None,
     ) -> None:
         self._disk = disk
         self._random = random
@@ -118,7 +121,7 @@ class WriteAheadLog:
         self._threshold = threshold
         self._recent_bytes_max = threshold(RECENT_BYTES_MAX)
         self._sparse_bytes = threshold(SPARSE_BYTES)
-        self._reserve = Reserve(disk, segment_bytes)
+        self._reserve = Reserve(disk, segment_bytes, room or Room())
         self._unused: list[str] = []
         self._segments = Segments(disk)
         self._active: Extent
@@ -580,6 +583,10 @@ class WriteAheadLog:
             file.close()
             raise
         self._segments.extents = (*before, extent)
+
+    def unused_bytes(self) -> tuple[int, int]:
+        """Return the space for records in the active segment, and in the prepared one. Any thread may call this."""
+        return self._room_bytes, self._reserve.allocated_bytes
 
     def missing_bytes(self) -> int:
         """Return the disk space that the log still has to allocate for its next segment. May be called on any

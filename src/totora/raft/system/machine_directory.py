@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Generator, Iterable
 from contextlib import contextmanager, suppress
+from functools import cached_property
 from pathlib import Path
 from typing import Final
 
@@ -40,6 +42,23 @@ def disk_usage(data_dir: Path) -> DiskUsage:
     disk = min(disks, key=lambda each: each.free)
     unfinished_bytes = _size_of(data_dir / f"{name}.tmp" for name in ("snapshot", "checkpoint", "incoming"))
     return DiskUsage(disk.total, disk.free, _size_of(machine.glob("*")), unfinished_bytes)
+
+
+class FreeBytes:
+    """Measures the free space of a data directory with one system call for each disk, for `Ports.free_bytes`."""
+
+    def __init__(self, data_dir: str) -> None:
+        self._data_dir = data_dir
+
+    @cached_property
+    def _places(self) -> list[str]:
+        """One directory on each disk. They are found at the first use, when the machine's directory exists."""
+        places = self._data_dir, os.path.join(self._data_dir, MACHINE_DIRECTORY)
+        return list({os.stat(each).st_dev: each for each in places}.values())
+
+    def __call__(self) -> int | None:
+        # Some network file systems report no size.
+        return min((disk.free for disk in map(shutil.disk_usage, self._places) if disk.total), default=None)
 
 
 def _size_of(files: Iterable[Path]) -> int:

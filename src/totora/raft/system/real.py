@@ -22,7 +22,7 @@ from .descriptors import has_spare, is_half_free
 from .disk import RealDisk, without_links
 from .expiry import certificates_in_use
 from .log_messages import WarningAges, log_event
-from .machine_directory import disk_usage, machine_directory
+from .machine_directory import FreeBytes, disk_usage, machine_directory
 from .network import AsyncioNetwork
 from .platforms import IS_POSIX
 from .worker import RealMachineThread, ThreadWorker
@@ -117,6 +117,7 @@ def node_ports(
         crash_note=note,
         stopwatch=stopwatch,
         disk_usage=None if ports.disk is None else partial(disk_usage, Path(ports.disk.path)),
+        free_bytes=None if ports.disk is None else FreeBytes(ports.disk.path),
         certificates=certificates_in_use,
         warnings=WarningAges(),
     )

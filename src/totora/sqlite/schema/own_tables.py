@@ -123,8 +123,3 @@ def count_pages(connection: sqlite3.Connection) -> int:
 def count_used_pages(connection: sqlite3.Connection) -> int:
     """Return the number of pages in the database, without the free ones, which SQLite fills before it adds others."""
     return count_pages(connection) - int(connection.execute(f"{OWN}PRAGMA freelist_count").fetchall()[0][0])
-
-
-def schema_version(connection: sqlite3.Connection) -> int:
-    """Return the number that SQLite raises with each change of the schema."""
-    return int(connection.execute(f"{OWN}PRAGMA schema_version").fetchall()[0][0])

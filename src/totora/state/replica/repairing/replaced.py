@@ -58,6 +58,7 @@ class ReplacedStates:
         """Return the place in which a repair saves this node's state after the entry `index`, before replacing it."""
         files = CheckpointFiles(self._disk, self._free_suffix(index, REPLACED if is_routine else KEPT))
         files.log_needs_bytes = self._checkpoints.log_needs_bytes
+        files.room = self._checkpoints.room
         return files
 
     def _free_suffix(self, index: LogIndex, end: str) -> str:
