@@ -107,6 +107,18 @@ def test_mixed_cluster_passes_the_checks_of_a_deploy_under_steady_writes(start, 
     World(1, machine=Words).run(scenario)
 
 
+def test_known_difference_keeps_the_last_original_from_stopping(start):
+    async def scenario(world):
+        leader, *followers = await led_by_first(world, start, X86, ARM, ARM)
+        for _ in range(2):  # The second difference falls into the pause between two repairs.
+            await add(leader, "minor() || ''")
+            await world.sleep(15)
+        assert all(host.running.status().diverged for host in followers)
+        assert why_not_stop(1, statuses(world), 0).means(Reason.LAST_ORIGINAL)
+
+    World(1, machine=Words).run(scenario)
+
+
 def test_another_processor_does_not_hide_another_sqlite(start):
     async def scenario(world):
         leader, *followers = await led_by_first(world, start, X86, ARM, ARM)
