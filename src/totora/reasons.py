@@ -17,7 +17,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from .types import NodeStatus
+from .types import NodeStatus, PeerStatus
 
 ErrorT = TypeVar("ErrorT", bound=BaseException)
 
@@ -123,6 +123,11 @@ def status_means(status: NodeStatus, sentence: str | None, reason: Reason) -> bo
         return False
     given = None if status.reasons is None else dict(status.reasons).get(sentence, "")
     return Explanation(sentence, given).means(reason)
+
+
+def has_refused(status: NodeStatus, peer: PeerStatus) -> bool:
+    """Whether a process has refused a link to this peer. A name that DNS lacks may only be a stopped container."""
+    return bool(peer.refused) and not status_means(status, peer.refused, Reason.NOT_IN_DNS)
 
 
 def with_reasons(status: NodeStatus, *explanations: Explanation | None) -> NodeStatus:

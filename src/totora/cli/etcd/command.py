@@ -20,6 +20,7 @@ from ...raft.system.descriptors import raise_limit
 from ...raft.system.log_messages import log_event
 from ...raft.system.real import node_ports
 from ...raft.system.shared_directory import files_to_hide
+from ...reasons import has_refused
 from ..support.exits import Failed
 from ..support.log_printer import LogPrinter
 from ..support.node_running import exiting_on_signal, reporting, until_stopped
@@ -156,7 +157,7 @@ async def _advise_if_not_joined(node: Node[Any], flags: Flags) -> None:
             await asyncio.sleep(JOIN_S)
             if (status := node.status()).last_index:
                 return
-            if not has_state_new(flags) or any(peer.refused for peer in status.peers):
+            if not has_state_new(flags) or any(has_refused(status, peer) for peer in status.peers):
                 log_event(
                     logging.WARNING, "not_joined", {"node": status.id, "path": str(data_directory(flags))}
                 )

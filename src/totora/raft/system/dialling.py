@@ -36,6 +36,15 @@ def _progress(error: Exception) -> int:
     return 3 if isinstance(error, ConnectionRefusedError) else 4
 
 
+def _at_timeout(errors: list[Exception], *, is_connecting: bool) -> Exception:
+    """Return what to report after these errors, if time runs out during another attempt or the lookup."""
+    furthest = max([*errors, TimeoutError() if is_connecting else late_lookup()], key=_progress)
+    if is_connecting and isinstance(furthest, ConnectionRefusedError):
+        # The unfinished attempt may have got further, as far as the TLS handshake with a frozen node.
+        return OSError("refused the connection at one address, and did not answer in time at another")
+    return furthest
+
+
 class Dialler:
     """Finds the first address of a host that answers, and remembers it.
 
@@ -78,7 +87,7 @@ class Dialler:
                     attempts[attempt] = info
                     running.add(attempt)
                 if attempts:
-                    delayed(max([*errors, TimeoutError()], key=_progress))
+                    delayed(_at_timeout(errors, is_connecting=running != {lookup}))
                 done, running = await asyncio.wait(
                     running, timeout=HEAD_START_S if infos else None, return_when=asyncio.FIRST_COMPLETED
                 )
