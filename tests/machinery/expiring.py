@@ -15,7 +15,7 @@ PEM = serialization.Encoding.PEM
 ROLES = "node-1", "node-2", "client", "etcd", "http", "ca", "intermediate"
 
 
-def made(name, issuer, key, *, is_ca=False, days=(-10, 100)):
+def made(name, issuer, key, *, is_ca=False, days=(-10, 100), purpose=None):
     """A certificate. All have the same key."""
     subject, signer = (x509.Name.from_rfc4514_string(f"O=tests,CN={each}") for each in (name, issuer))
     begins, ends = (dt.datetime.now(dt.UTC) + dt.timedelta(each) for each in days)
@@ -25,6 +25,8 @@ def made(name, issuer, key, *, is_ca=False, days=(-10, 100)):
     builder = builder.add_extension(x509.BasicConstraints(is_ca, None), critical=True)
     if not is_ca:
         builder = builder.add_extension(x509.SubjectAlternativeName([x509.DNSName(name)]), critical=False)
+    if purpose is not None:
+        builder = builder.add_extension(x509.ExtendedKeyUsage([purpose]), critical=False)
     return builder.sign(key, hashes.SHA256())
 
 

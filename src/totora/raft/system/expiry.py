@@ -96,6 +96,8 @@ class CertificateWatch:
         self._loop = loop
         self._contexts = [context for context in contexts if context is not None]
         self._users = 0
+        self._reported: list[str | None] = []
+        """What `why_not_renewed` said about each context at the last check."""
         self._timer: asyncio.TimerHandle | None = None
         self._peer_warnings = RateLimiter(int(WARN_EVERY_S * 1e9))
 
@@ -116,6 +118,10 @@ class CertificateWatch:
         names = ", ".join(value for kind, value in certificate.get("subjectAltName", ()) if kind == "DNS")
         begins_s, ends_s = (ssl.cert_time_to_seconds(certificate[name]) for name in ("notBefore", "notAfter"))
         _warn_if_due(_Watched(names or "a client", begins_s, ends_s), self._peer_warnings)
+        # This connection may be the first since a renewal, and come from `totora status`, which must see its outcome.
+        if self._timer is not None and list(map(why_not_renewed, self._contexts)) != self._reported:
+            self._timer.cancel()
+            self._check()
 
     def _check(self) -> None:
         warnings = _own_warnings.setdefault(self._loop, RateLimiter(int(WARN_EVERY_S * 1e9)))
@@ -129,7 +135,10 @@ class CertificateWatch:
                     problems.append(f"warns that {watched.sentence}")
                 _warn_if_due(watched, warnings)
             if (why := why_not_renewed(context)) is not None:
-                problems.append(f"would not start again, because of its certificate files: {why}")
+                problems.append(
+                    f"keeps its former certificate, and would not start again or connect with the new files: {why}"
+                )
+        self._reported = list(map(why_not_renewed, self._contexts))
         _checked[self] = time.monotonic(), CertificateState(ends_s, tuple(problems))
         self._timer = self._loop.call_later(
             min(delay_s, CHECK_FAULT_EVERY_S) if problems else delay_s, self._check
