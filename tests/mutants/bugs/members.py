@@ -18,6 +18,22 @@ __all__ = ["BUGS"]
 
 BUGS: Final = (
     Bug(
+        "last_answering_majority_given_up",
+        "A change of the members keeps a majority that has applied the log.",
+        "docs/design/members.md",
+        [(membership._must_apply_first, "applied_index < goal_index", "False")],
+        tests=["test_needed_voter_applies_the_log_before_it_votes", "test_removal_waits_for_a_needed_voter"],
+        unlikely="It needs a log that takes long to execute.",
+    ),
+    Bug(
+        "vote_withheld_without_need",
+        "A lagging node gets its vote at once if a majority of the new voters can answer without it.",
+        "docs/design/members.md",
+        [(membership._must_apply_first, " and not has_quorum(step, can_answer)", "")],
+        tests=["test_lagging_node_votes_at_once_unless_waiting_helps"],
+        unlikely="It needs a log that takes long to execute.",
+    ),
+    Bug(
         "change_before_an_entry_of_the_term",
         "A leader changes the members only after it has committed an entry of its own term.",
         "raft-dev 2015",

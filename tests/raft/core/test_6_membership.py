@@ -989,3 +989,69 @@ def test_6_readded_leader_does_not_wait_for_itself() -> None:
     assert c.nodes[2].configuration.voters == {1, 2, 3}
     assert not c.nodes[2].configuration.is_changing
     assert c.role(2) == "leader"
+
+
+# -- members that have not applied their log
+
+
+def with_lagging(size: int, *ids: int) -> Cluster:
+    c = elected_cluster(size, joiners=1)
+    for id in ids:
+        c.step(1, ev.LagChanged(id, 0))
+    return c
+
+
+def test_needed_voter_applies_the_log_before_it_votes() -> None:
+    """That may take longer than a stall, and entries that are written meanwhile do not count."""
+    c = with_lagging(1, 2)
+    ask(c, [wanted(2)])
+    c.advance(STALL_TIMEOUTS * 1_200)
+    assert (c.nodes[1].configuration.joining, refusals(c)) == ({2}, [])
+    goal_index = c.nodes[1].log.last_index
+    c.propose(1, b"later")
+    c.step(1, ev.LagChanged(2, goal_index))
+    c.advance(300)
+    settled(c, {1, 2}, (1, 2))
+
+
+@pytest.mark.parametrize(("size", "lagging"), [(2, [3]), (3, [4]), (1, [1, 2]), (3, [2, 3, 4])])
+def test_lagging_node_votes_at_once_unless_waiting_helps(size: int, lagging: list[int]) -> None:
+    c = with_lagging(size, *lagging)
+    ask(c, [wanted(size + 1)])
+    c.advance(300)
+    settled(c, set(c.nodes), c.nodes)
+
+
+def test_needed_voter_that_fails_while_it_applies_stays_a_learner() -> None:
+    c = with_lagging(1, 2)
+    ask(c, [wanted(2)], [1])
+    c.advance(300)
+    c.crash(2)
+    c.advance(STALL_TIMEOUTS * 500)
+    assert not refusals(c), "it may be restarting"
+    c.advance(STALL_TIMEOUTS * 600)
+    assert "stays a learner" in refusals(c)[0]
+    settled(c, {1}, [1])
+
+
+def test_removal_waits_for_a_needed_voter() -> None:
+    c = with_lagging(2, 3)
+    ask(c, [wanted(3)])
+    c.advance(300)
+    assert [each.again for each in chosen(ask(c, remove=[2]), fx.ChangeRefused)] == [True]
+    c.step(1, ev.LagChanged(3, c.nodes[1].log.last_index))
+    ask(c, remove=[2])
+    c.advance(300)
+    settled(c, {1, 3}, (1, 3))
+
+
+@pytest.mark.parametrize("is_down", [False, True])
+def test_voter_that_cannot_answer_is_removed_at_once(is_down: bool) -> None:
+    c = with_lagging(2, 2 if is_down else 3)
+    ask(c, [wanted(3)])
+    c.advance(300)
+    if is_down:
+        c.crash(3)
+    ask(c, remove=[3])
+    c.advance(300)
+    settled(c, {1, 2}, (1, 2))

@@ -187,10 +187,12 @@ class ChangeRequest(_ToLeader):
     """A pending request to change the members.
 
     index: the entry with the new members, once the leader has named it. The request then waits for its commit here.
+    why_delayed: the leader's latest reason for not beginning the change yet.
     """
 
     change: Change
     index: LogIndex | None = None
+    why_delayed: str = ""
 
     def message(self, request_id: int, leader_id: NodeId, term: Term) -> Message | None:
         return RequestChange(request_id, self.change) if self.index is None else None
@@ -218,13 +220,14 @@ class ChangeRequests(LeaderRequests[ChangeRequest]):
         if request is None or request.index is not None:
             return
         if again:
-            request.again_ns = now + RETRY_NS
+            request.again_ns, request.why_delayed = now + RETRY_NS, why
         else:
             self.end(request_id, with_reason(ChangeFailed(why), reason))
 
     def _timeout_error(self, request: ChangeRequest, why: Callable[[], str]) -> RaftError:
         if request.sent:
-            return OutcomeUnknown("the members may still change: list them before you try again")
+            delay = request.why_delayed and f" (the leader last said that {request.why_delayed})"
+            return OutcomeUnknown(f"the members may still change{delay}: list them before you try again")
         return Unavailable(why())
 
 
