@@ -9,6 +9,7 @@
 - `handshake`: the first frames of a connection, and the rules for accepting it.
 - `json_datagrams`: encoding of messages as JSON datagrams.
 - `keyed`: reduces a result to the form of which replicas compare a checksum.
+- `lost_results`: adds the class `ResultLost` to the error of a command that has taken effect.
 - `object_entries`: what a reader of any log needs to recognise the entries of replicated objects.
 - `presence`: the messages by which new nodes discover each other.
 - `recorded`: the entry that a leader appends in place of a call of a SQLite method.
