@@ -13,6 +13,7 @@ import pytest
 from support.waiting import HANG_S
 from tests.cli.shell import TOTORA, Cluster, environment, running_cluster, started, totora
 from tests.machinery.logs import read_log
+from tests.machinery.marks import needs_linux
 from totora import Entry
 
 LARGEST = 1 << 20
@@ -273,6 +274,7 @@ def test_broken_pipe_is_silent(cluster: Cluster, words: list[str]) -> None:
 
 
 @pytest.mark.parametrize("command", ["log", "status", "append"])
+@needs_linux("/dev/full")
 def test_full_disk_is_an_error_in_one_line(cluster: Cluster, command: str) -> None:
     appended(cluster, stdin="something to print")
     with Path("/dev/full").open("wb") as full:

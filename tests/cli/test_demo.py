@@ -15,6 +15,7 @@ import pytest
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import TOTORA, environment, python, started, totora
 from tests.machinery.levels import by_level
+from tests.machinery.marks import needs_linux
 from tests.machinery.programs import Program
 from totora import Entry
 from totora.cli.demo.command import run_demo
@@ -282,6 +283,7 @@ def test_signal_leaves_no_process_and_no_directory(
     assert demo_processes(folder) == []
 
 
+@needs_linux("/proc")
 def test_kill_9_of_the_demo_leaves_no_process(tmp_path: Path) -> None:
     """The nodes stop when their stdin is closed. Only their directories remain."""
     with started("demo", "--json", TMPDIR=str(tmp_path)) as process:

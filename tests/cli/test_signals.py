@@ -16,6 +16,7 @@ import pytest
 
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import TOTORA, Cluster, environment, running_cluster, started
+from tests.machinery.marks import needs_linux
 from tests.machinery.programs import Program
 
 SIGNALS = [(signal.SIGINT, 130, "interrupted"), (signal.SIGTERM, 143, "terminated")]
@@ -116,6 +117,7 @@ def test_append_under_load_accounts_for_every_line(cluster: Cluster) -> None:
 
 @pytest.mark.parametrize(("number", "code", "word"), SIGNALS)
 @pytest.mark.parametrize("words", [["log"], ["log", "--json"]])
+@needs_linux("/proc")
 def test_log_exits_with_blocked_output(
     cluster: Cluster, words: list[str], number: signal.Signals, code: int, word: str
 ) -> None:

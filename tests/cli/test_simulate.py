@@ -18,6 +18,7 @@ from tests.cli.in_process import AGAIN, SEED, InThreads, invoke
 from tests.cli.shell import Ended, started, totora
 from tests.cli.terminal import terminal
 from tests.machinery.levels import level
+from tests.machinery.marks import needs_linux
 from tests.mutants.example import BREAKS, BROKEN, seeded_bug_environment
 from totora.cli.simulate.view import replay_words
 from totora.sim.faults import KINDS
@@ -336,6 +337,7 @@ def test_sigkill_leaves_no_workers_and_resumable_ledger(tmp_path: Path) -> None:
     assert (summary(again)["resumed"], summary(again)["played"]) == (played, played + 1)
 
 
+@needs_linux("/proc")
 def test_killed_worker_fails_command() -> None:
     long = ("--seeds", "0:1", "--jobs", "1", "--seconds", "3000", "--workload", "log")
     with started("simulate", *long) as process:

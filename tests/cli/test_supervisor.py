@@ -109,6 +109,8 @@ def wrapped(kind, *command, grace_s=LONG_S, last_grace_s=LONG_S, change=""):
 @contextmanager
 def script(kind, text, **options):
     """Run a script, and wait until it is ready and its programs are executed. Yields the wrapper and the supervisor."""
+    if sys.platform != "linux":
+        pytest.skip("needs /proc of Linux, which shows the states of processes")
     with wrapped(kind, "sh", "-c", f"ulimit -c 0; {text}", **options) as wrapper:
         (parent,) = wait_for("ready")
         eventually_in_thread("all wait", lambda: all(state_of(pid) in "ST" for pid in running()))

@@ -20,7 +20,7 @@ def null() -> int:
 def exhausted_descriptors() -> Generator[None]:
     """Use up all file descriptors that this process may open."""
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
-    highest = max(int(path.name) for path in Path("/proc/self/fd").iterdir())
+    highest = max(int(path.name) for path in Path("/dev/fd").iterdir())
     taken: list[int] = []
     resource.setrlimit(resource.RLIMIT_NOFILE, (highest + ROOM, limits[1]))
     try:

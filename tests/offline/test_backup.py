@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.machinery.marks import needs_linux
 from tests.raft.storage.compacted import Compacted, take
 from tests.raft.storage.crashing import Crash, crashes_before, end
 from tests.raft.storage.directory import TYPES, WatchedDisk, disk_of, files_of
@@ -248,6 +249,7 @@ def test_crash_leaves_the_former_backup_or_the_new_one(crash: Crash) -> None:
         assert number > 10
 
 
+@needs_linux("posix_fadvise")
 def test_backup_is_read_back_from_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The data is read from the disk, not from the kernel's cache, which does not show failed writes."""
     asked: list[str] = []

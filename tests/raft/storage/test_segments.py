@@ -202,14 +202,14 @@ def test_long_log_needs_few_descriptors(tmp_path: Path) -> None:
     assert disk.open_files == []
     for name, data in files.items():
         (tmp_path / name).write_bytes(data)
-    before = len(list(Path("/proc/self/fd").iterdir()))
+    before = len(list(Path("/dev/fd").iterdir()))
     real = open_node(RealDisk(str(tmp_path)))  # type: ignore[arg-type]
     assert real.contents() == model
-    assert len(list(Path("/proc/self/fd").iterdir())) == before + 3, (
+    assert len(list(Path("/dev/fd").iterdir())) == before + 3, (
         "the lock file, the directory, which is locked too, and the newest segment"
     )
     real.close()
-    assert len(list(Path("/proc/self/fd").iterdir())) == before
+    assert len(list(Path("/dev/fd").iterdir())) == before
 
 
 def test_batch_larger_than_a_segment_gets_one_of_its_own_size() -> None:

@@ -29,7 +29,7 @@ def empty_reserve(monkeypatch):
 
 
 def count() -> int:
-    return len(list(Path("/proc/self/fd").iterdir()))
+    return len(list(Path("/dev/fd").iterdir()))
 
 
 def test_listening_node_reserves_descriptors() -> None:

@@ -13,6 +13,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.machinery.levels import by_level
+from tests.machinery.marks import needs_linux
 from totora.ports import LARGE_BYTES
 from totora.raft.system import disk as module
 from totora.raft.system.disk import RealDisk
@@ -27,29 +28,27 @@ def disk(tmp_path: Path) -> RealDisk:
 
 
 @pytest.fixture
-def synced(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+def synced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Return the paths that were synced, in order."""
     paths: list[str] = []
-    fsync, sync = os.fsync, module._sync
+    fsync = os.fsync
 
     def path_of(descriptor: int) -> str:
-        return str(Path(f"/proc/self/fd/{descriptor}").readlink())
+        known = (tmp_path, *tmp_path.parents, *tmp_path.rglob("*"))
+        return next(str(each) for each in known if os.path.samestat(each.lstat(), os.fstat(descriptor)))
 
     def record_fsync(descriptor: int) -> None:
         paths.append(path_of(descriptor))
         fsync(descriptor)
 
-    def record_sync(descriptor: int) -> None:
-        paths.append(path_of(descriptor))
-        sync(descriptor)
-
     monkeypatch.setattr(os, "fsync", record_fsync)
-    monkeypatch.setattr(module, "_sync", record_sync)
+    monkeypatch.setattr(os, "fdatasync", record_fsync, raising=False)
+    monkeypatch.setattr(module, "_sync_drive", lambda _: False)  # The call of macOS has its own test.
     return paths
 
 
 def descriptors() -> int:
-    return len(list(Path("/proc/self/fd").iterdir()))
+    return len(list(Path("/dev/fd").iterdir()))
 
 
 def test_new_directory_is_private(tmp_path: Path) -> None:
@@ -333,6 +332,7 @@ def test_partial_write_failure_raises(disk: RealDisk, monkeypatch: pytest.Monkey
     file.close()
 
 
+@needs_linux("/dev/full")
 def test_full_disk_raises() -> None:
     """This uses /dev/full, which accepts no data."""
     file = module.RealFile(os.open("/dev/full", os.O_RDWR))
@@ -377,7 +377,7 @@ def test_macos_uses_fullfsync(
     monkeypatch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
     monkeypatch.setattr(fcntl, "fcntl", command)
     monkeypatch.setattr(os, "fsync", record)
-    monkeypatch.delattr(os, "fdatasync")
+    monkeypatch.delattr(os, "fdatasync", raising=False)
     expected = ["drive"] if unsupported is None else ["drive", "fsync"]
     for sync in (file.sync, disk.sync_dir):
         asked.clear()
@@ -496,6 +496,7 @@ def test_lock_excludes_other_processes_until_exit(disk: RealDisk) -> None:
     disk.lock("LOCK").release()
 
 
+@needs_linux("/proc")
 def test_descriptors_are_not_inherited(disk: RealDisk) -> None:
     """Child processes inherit neither the open files nor the lock."""
     lock = disk.lock("LOCK")
