@@ -15,6 +15,8 @@ from contextlib import closing
 from importlib import import_module
 from typing import Any, Final, Protocol
 
+from .uwsgi import guard_uwsgi_master
+
 SIGNAL_CHECK_S: Final = 0.5
 """How often a waiting thread wakes up. Python runs signal handlers only in the main thread, and does not wake it if the
 system has given the signal to another thread, such as that of a client."""
@@ -133,6 +135,7 @@ def new_thread(run: Callable[[], None], name: str) -> threading.Thread:
 
     A query that the developer makes at the breakpoint needs this thread.
     """
+    guard_uwsgi_master()
     thread = threading.Thread(target=run, name=name, daemon=True)
     vars(thread).update(pydev_do_not_trace=_WhenSuspending())
     return thread
