@@ -12,7 +12,7 @@ compile() {
     "$uv/bin/uv" pip compile --quiet --universal --python-version 3.11 --generate-hashes --no-emit-index-url \
         --no-header --no-annotate "$@"
 }
-for name in dev bench etcd; do
+for name in dev bench etcd agents; do
     compile ${UPGRADE:+--upgrade} "requirements/$name.in" --output-file "requirements/$name.txt"
 done
 # The same versions, but only what the tests, the demo or Django need; and the lowest versions that pyproject.toml allows.

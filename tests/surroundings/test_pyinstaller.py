@@ -1,0 +1,30 @@
+"""A program that PyInstaller has bundled works with the option that the manual names."""
+
+import re
+import subprocess
+
+import pytest
+
+from support.waiting import HANG_S
+from tests.surroundings.installed import AGENTS, ROOT, needs, running
+
+pytestmark = [pytest.mark.ci, *needs("agents")]
+
+PROGRAM = """
+from totora.sqlite.default import connect, service
+
+with service.testing():
+    db = connect(timeout=45)
+    db.execute("CREATE TABLE answers AS SELECT 42")
+    print(db.execute("SELECT * FROM answers").fetchall())
+    db.close()
+"""
+
+
+def test_bundled_program_runs_a_node(tmp_path):
+    option = re.search(r"\| PyInstaller .*`(--.*?)`", (ROOT / "docs/reference/platforms.md").read_text())[1]
+    (tmp_path / "program.py").write_text(PROGRAM)
+    command = [f"{AGENTS}/pyinstaller", *option.split(), "program.py"]
+    with running(command, tmp_path, PYINSTALLER_CONFIG_DIR=str(tmp_path)) as bundler:
+        assert bundler.wait(8 * HANG_S) == 0, (tmp_path / "output").read_text()
+    assert subprocess.check_output([tmp_path / "dist/program/program"], timeout=HANG_S) == b"[(42,)]\n"
