@@ -14,6 +14,7 @@ import pytest
 
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import environment, running_cluster, totora
+from tests.machinery.marks import needs_linux
 from tests.machinery.programs import Program
 from totora.cli.supervision import supervisor
 
@@ -154,6 +155,7 @@ def test_exit_code_or_reason_is_reported(command, expected):
 
 
 @pytest.mark.parametrize(("kind", "left"), [("job", 2), ("server", 0)])
+@needs_linux("/proc")
 def test_only_daemons_of_a_job_continue_if_it_ends_by_itself(kind, left):
     with wrapped(kind, "sh", "-c", DAEMONS) as wrapper:
         assert (outcome(wrapper), len(running())) == ("0", left)
