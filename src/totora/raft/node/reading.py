@@ -225,7 +225,10 @@ class LogReader:
     async def finish(self) -> None:
         """Wait for reads in progress. Each gets its outcome."""
         self._finishing = True
-        await asyncio.gather(*self._tasks)
+        # The end of `asyncio.run` cancels these tasks, which must not cancel the stop that waits here.
+        for outcome in await asyncio.gather(*self._tasks, return_exceptions=True):
+            if isinstance(outcome, Exception):
+                raise outcome
 
 
 Answered: TypeAlias = Callable[[int, Sequence[Batch] | RaftError], None]

@@ -273,7 +273,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self.set_exception_handler(lambda loop, context: None)
         left = list(self._tasks)
         for task in left:
-            task.cancel()
+            type(task).cancel(task)  # As in `Gate.crash`, a clean stop gets no further time.
         try:
             with _detach_outer_loop(), contextlib.suppress(Endless, Deadlock):
                 if left:

@@ -106,4 +106,5 @@ class Gate:
         self._waiting[ARRIVAL].clear()
         self._waiting[TIMER].clear()
         for task in list(self._tasks):
-            task.cancel()
+            # Call the method of the class, because the task of a clean stop has its own, which delays a cancellation.
+            type(task).cancel(task)
