@@ -206,4 +206,4 @@ if __name__ == "__main__":
     logging.disable()
     if sys.argv[3:] == ["leak"]:
         ClientBuffers.remove = lambda self, end: None
-    print(*sorted(asyncio.run(find_growth(sys.argv[1], Path(sys.argv[2])))))
+    sys.stdout.write("\n".join(sorted(asyncio.run(find_growth(sys.argv[1], Path(sys.argv[2]))))))

@@ -1,0 +1,236 @@
+"""A restart of the whole cluster never changes acknowledged data silently.
+
+Each run ends all nodes, starts them again, and adds an empty member. `may_be_silent` has the exceptions, which
+docs/guide/guarantees.md must name too.
+"""
+
+import asyncio
+import random
+from contextlib import nullcontext, suppress
+from typing import NamedTuple
+
+import pytest
+
+from tests.promises.kinds import KINDS, MEMORY, VARYING_SNAPSHOTS, Kind
+from tests.promises.site import Site
+from totora import RaftError, ReplayMismatch
+
+MACHINES = {
+    "memory": KINDS["memory"],
+    "no_snapshots": Kind(MEMORY.partition("    def snapshot")[0]),
+    "varying_snapshots": Kind(MEMORY + VARYING_SNAPSHOTS),
+    "stored": KINDS["stored"],
+    "sqlite": KINDS["sqlite"],
+    "methods": KINDS["methods"],
+}
+EDITS = {
+    "none": {},
+    "harmless": {"more": "\n    def describe(self):\n        return 'an account'\n"},
+    "effect": {"rate": 2},
+}
+TOTAL = 310
+
+
+class Restart(NamedTuple):
+    """The plan of a run. Node 1 leads before the restart, and the seed decides which node leads after it.
+
+    endings: "stop", "kill" or "cancel" by node, in the order in which the nodes end.
+    order, pause_s: the order in which they return, and the time between their starts.
+    has_results: the commands return the total, so that their results show another effect.
+    is_young: no node has run long enough for its first checkpoint.
+    idle_s: the time between the last command and the end of the first node.
+    has_calls: a caller keeps sending commands that add nothing while the nodes return.
+    restarts_again: all nodes are stopped and started once more before the empty member joins.
+    """
+
+    machine: str
+    edit: str
+    endings: dict[int, str]
+    order: tuple[int, ...] = (1, 2, 3)
+    pause_s: float = 0
+    has_results: bool = False
+    is_young: bool = False
+    idle_s: float = 1
+    has_calls: bool = False
+    restarts_again: bool = False
+
+
+def generate(machine, edit, seed):
+    rng = random.Random(f"{machine} {edit} {seed}")
+    return Restart(
+        machine,
+        edit,
+        endings={id: rng.choice(["stop", "kill", "kill", "cancel"]) for id in rng.sample([1, 2, 3], 3)},
+        order=tuple(rng.sample([1, 2, 3], 3)),
+        pause_s=rng.choice([0, 0, 1, 8]),
+        has_results=rng.random() < 0.5,
+        is_young=rng.random() < 0.25,
+        idle_s=rng.choice([0, 1, 1, 7]),
+        has_calls=rng.random() < 0.3,
+        restarts_again=rng.random() < 0.2,
+    )
+
+
+async def end(host, how):
+    if how == "stop":
+        await host.stop()
+    elif how == "cancel":
+        # As at the end of `asyncio.run`, all tasks of the process are cancelled and awaited, and then it exits.
+        host.gate.enter(lambda: host.world.task(host.running.stop()))
+        await asyncio.sleep(0)
+        tasks = list(host.gate._tasks)
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+    host.kill()
+
+
+class Run:
+    """Carries out a `Restart`, and checks each answer.
+
+    totals: all that the nodes have answered since the restart.
+    """
+
+    def __init__(self, plan, seed, folder, monkeypatch):
+        kind = MACHINES[plan.machine]
+        if not plan.has_results:
+            kind = kind._replace(source=kind.source.replace("if amount else 0", "if amount == 10 else 0"))
+        # `Site` begins with a command of 10. It keeps its effect, or its result would reveal every edit.
+        kind = kind._replace(
+            source=kind.source.replace("price(amount)", "(10 if amount == 10 else price(amount))")
+        )
+        self.plan, self.site = plan, Site(kind, folder, monkeypatch, seed)
+        self.world, self.totals = self.site.world, set()
+        self.site.run(self._scenario)
+
+    async def _scenario(self, site):
+        plan, world = self.plan, self.world
+        await world.sleep(0 if plan.is_young else 7)
+        for _ in range(3):
+            await site.at[1].add(100)
+        await world.sleep(plan.idle_s)
+        for id, how in plan.endings.items():
+            await end(site.hosts[id], how)
+        world.log.clear()
+        site.edit(**EDITS[plan.edit])
+        await self._start_all()
+        if plan.restarts_again:
+            await world.stop_all()
+            await self._start_all()
+        if len(site.running) >= 2:
+            joining = asyncio.create_task(self._start(4))
+            with self._allowing(RaftError):
+                await site.caller.client.members.add(4, site.hosts[4].address, timeout_s=30)
+            await joining
+            await self._check_all()
+        if plan.edit != "effect":
+            assert site.running == [1, 2, 3, 4], plan
+            assert not site.problems(), plan
+            assert not self.nodes_that_logged("diverged", "repair_failed"), plan
+            await site.caller.add(1)
+            await site.expect_total(TOTAL + 1)
+        if plan.edit == "none":
+            assert not self.nodes_that_logged("replay_unverified"), plan
+
+    def _allowing(self, error):
+        """Only a program with another effect may be refused."""
+        return suppress(error) if self.plan.edit == "effect" else nullcontext()
+
+    async def _start_all(self):
+        starts = []
+        calls = self.world.task(self._keep_calling())
+        for id in self.plan.order:
+            starts.append(asyncio.create_task(self._start(id)))
+            await self.world.sleep(self.plan.pause_s)
+        await asyncio.gather(*starts)
+        calls.cancel()
+        await self._check_all()
+
+    async def _keep_calling(self):
+        while self.plan.has_calls:
+            with suppress(RaftError):
+                await self.site.caller.add(0)
+            await asyncio.sleep(0.3)
+
+    async def _start(self, id):
+        with self._allowing(ReplayMismatch):
+            await self.site.start(id)
+            self.site.hosts[id]._may_fail = self.plan.edit == "effect"
+            await self._check(id)
+
+    async def _check_all(self):
+        await self.world.sleep(7)
+        for id in self.site.running:
+            await self._check(id)
+
+    async def _check(self, id):
+        with self._allowing(RaftError):
+            total = await self.site.at[id].total(timeout_s=30)
+            self.totals.add(total)
+            if total != TOTAL:
+                assert self.plan.edit == "effect", self.plan
+                await self.world.sleep(
+                    1
+                )  # A node that agrees with the leader learns of its warning from a report.
+                has_warned = id in self.nodes_that_logged("replay_unverified", "diverged")
+                is_reported = has_warned or self.site.node(id).status().faults
+                assert is_reported or self.may_be_silent(id), f"node {id} answers {total}: {self.plan}"
+
+    def may_be_silent(self, id):
+        """Whether this node cannot know that an edit has changed its data."""
+        plan = self.plan
+        # A killed node of a young cluster has no checkpoint that names the former program. Only a member can tell it.
+        first_majority = plan.order[:2] if plan.pause_s else plan.order
+        has_no_record = (
+            plan.is_young and plan.idle_s < 7 and all(plan.endings[each] == "kill" for each in first_majority)
+        )
+        # A node warns once. After its next restart, it no longer tells the members that take its state.
+        is_forgotten = plan.restarts_again and id == 4 and bool(self.nodes_that_logged("replay_unverified"))
+        return plan.machine == "no_snapshots" or has_no_record or is_forgotten
+
+    def nodes_that_logged(self, *events):
+        return {fields["node"] for event in events for fields in self.site.logged(event)}
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("edit", EDITS)
+@pytest.mark.parametrize("machine", MACHINES)
+def test_generated_restarts_change_no_data_silently(machine, edit, seed, tmp_path, monkeypatch):
+    Run(generate(machine, edit, seed), seed, tmp_path, monkeypatch)
+
+
+@pytest.mark.parametrize("is_young", [False, True])
+def test_killed_node_that_leads_takes_the_state_of_the_others(is_young, tmp_path, monkeypatch):
+    plan = Restart("memory", "effect", {1: "kill", 2: "stop", 3: "stop"}, is_young=is_young)
+    for seed in range(30):
+        run = Run(plan, seed, tmp_path, monkeypatch)
+        assert run.totals == {TOTAL}
+        assert not run.nodes_that_logged("replay_unverified")
+        if run.site.logged("became_leader")[0]["node"] == 1:
+            return
+    pytest.fail("the killed node has won no election")
+
+
+def test_two_killed_nodes_without_a_checkpoint_do_not_confirm_each_other(tmp_path, monkeypatch):
+    plan = Restart("memory", "effect", {1: "kill", 3: "stop", 2: "kill"}, order=(1, 3, 2), is_young=True)
+    assert Run(plan, 7, tmp_path, monkeypatch).totals == {TOTAL}
+
+
+@pytest.mark.parametrize("machine", ["memory", "varying_snapshots"])
+def test_all_nodes_warn_of_a_replay_that_nothing_confirms(machine, tmp_path, monkeypatch):
+    """That includes the late ones, which agree with the leader or copy its state."""
+    plan = Restart(machine, "effect", dict.fromkeys((1, 2, 3), "kill"), pause_s=8, has_calls=True)
+    run = Run(plan, 1, tmp_path, monkeypatch)
+    assert run.nodes_that_logged("replay_unverified") == set(run.site.at) == {1, 2, 3, 4}
+    assert run.totals == {610}
+
+
+def test_harmless_edit_that_a_member_confirms_needs_no_copy(tmp_path, monkeypatch):
+    run = Run(Restart("memory", "harmless", {1: "kill", 2: "stop", 3: "kill"}), 1, tmp_path, monkeypatch)
+    assert not run.nodes_that_logged("replay_unverified", "repaired")
+
+
+def test_cancelled_nodes_save_their_state(tmp_path, monkeypatch):
+    plan = Restart("memory", "effect", dict.fromkeys((1, 2, 3), "cancel"))
+    assert Run(plan, 1, tmp_path, monkeypatch).totals == {TOTAL}
