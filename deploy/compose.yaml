@@ -1,9 +1,11 @@
 # Three nodes on one machine, to try totora in containers: docker compose -f deploy/compose.yaml up --build
 # The page of the first node is at http://127.0.0.1:8081.
+# compose-site.yaml runs a site on three hosts.
 x-node: &node
   build: {context: .., dockerfile: deploy/Dockerfile}
   restart: on-failure
   stop_grace_period: 90s  # --grace of totora run, and 30 s for the node
+  init: true  # The entry point below replaces the process 1 of the image.
   entrypoint: [totora, serve, --discover, "nodes:7000", --expect, "3", --data, /data/raft, --http, "0.0.0.0:8080", --insecure-plaintext]
 
 services:
