@@ -1,4 +1,4 @@
-"""The commands and files of `docs/guide/deployment.md`, for the tests that follow it."""
+"""The commands and files of the pages on deployment, for the tests that follow them."""
 
 import re
 from textwrap import dedent
@@ -11,17 +11,31 @@ NEXT_PAGE: Final = guide("running-a-site")
 REFERENCE: Final = (ROOT / "docs/reference/deployment.md").read_text()
 DEPLOY: Final = ROOT / "deploy"
 
-COMMANDS: Final = [
-    line
-    for text in re.findall(r"^ *```(?:sh|bash|console)\n(.*?)^ *```$", PAGE, re.MULTILINE | re.DOTALL)
-    for line in dedent(text).splitlines()
-]
+
+def shell_blocks(page: str) -> list[str]:
+    found = re.findall(r"^ *```(?:sh|bash|console)\n(.*?)^ *```$", page, re.MULTILINE | re.DOTALL)
+    return list(map(dedent, found))
+
+
+def commands_of(text: str) -> list[str]:
+    """Split a block into its commands. Indented lines and the end of a loop continue a command."""
+    return re.split(r"\n(?! |done)", text.strip())
+
+
+COMMANDS: Final = [line for text in shell_blocks(PAGE) for line in text.splitlines()]
 """All that the reader types, in its order."""
 
 FOR_SQLALCHEMY: Final = block(PAGE, "ini", "TOTORA_NODES=")
 FOR_ALL: Final = FOR_SQLALCHEMY.partition("\n\n")[0] + "\n"
 FOR_DJANGO: Final = FOR_ALL + block(PAGE, "ini", "totora.django")
 """The file `environment`."""
+
+DOCKER_PAGE: Final = guide("docker")
+_WITH_IMAGE: Final = block(DOCKER_PAGE, "ini", "IMAGE=")
+DOCKER_ENVIRONMENTS: Final = {
+    "django": _WITH_IMAGE,
+    "sqlalchemy": _WITH_IMAGE.partition("SERVICE=")[0] + block(DOCKER_PAGE, "ini", "DATABASE_URL="),
+}
 
 
 def unit_command() -> str:

@@ -145,6 +145,7 @@ def test_compose_file_starts_a_cluster() -> None:
     [
         ("kubernetes.yaml", "terminationGracePeriodSeconds: "),
         ("compose.yaml", "stop_grace_period: "),
+        ("compose-site.yaml", "stop_grace_period: "),
         ("web.service", "TimeoutStopSec="),
         ("Dockerfile", "--stop-timeout "),
     ],
