@@ -24,6 +24,15 @@ CGROUPS=$(awk '$3 == "cgroup2" || ($3 == "cgroup" && $4 ~ /name=systemd/) {print
 PACKAGES=systemd,systemd-sysv,dbus,python3,python3-venv,curl,iproute2,procps,sqlite3,openssh-server,openssh-client,ca-certificates
 WHEELS="hatchling msgspec click rich h11 hpack bcrypt PyYAML cryptography uvloop django regex whitenoise sqlalchemy alembic
     fastapi flask gunicorn uvicorn"
+OWN_SUITE=$(. /etc/os-release && echo "$VERSION_CODENAME")
+SUITE=$OWN_SUITE FIRST_PACKAGES=$PACKAGES TEST=tests.deploy.hosts
+# tools/containers.sh sets this variable.
+WITH_DOCKER=${HOSTS_WITH_DOCKER-}
+if [ -n "$WITH_DOCKER" ]; then
+    # Debian 13 has Compose 2, and is also the system of python:3.13-slim. It begins with only the packages of that
+    # image, and those that the Dockerfiles install.
+    SUITE=trixie FIRST_PACKAGES=python3,python3-venv,tzdata,ca-certificates,curl,tini TEST=tests.deploy.hosts.containers
+fi
 
 fail() {
     echo "hosts.sh: $*" >&2
@@ -34,27 +43,57 @@ fail() {
 
 # The tools are only unpacked, so that nothing is installed on this machine.
 fetch_debian() {
-    local suite mirror deb
-    suite=$(. /etc/os-release && echo "$VERSION_CODENAME")
-    mirror=$(apt-get indextargets --format '$(REPO_URI)' "Release: $suite" | sed -n 1p)
-    [ -n "$mirror" ] || fail "apt knows no mirror of $suite: run apt-get update"
+    local mirror deb
+    mirror=$(apt-get indextargets --format '$(REPO_URI)' "Release: $OWN_SUITE" | sed -n 1p)
+    [ -n "$mirror" ] || fail "apt knows no mirror of $OWN_SUITE: run apt-get update"
     rm -rf --one-file-system "$CACHE/debs" "$CACHE/debian.new"
     mkdir -p "$CACHE/debs" "$TOOLS"
     (cd "$CACHE/debs" && apt-get download debootstrap systemd-container libsystemd-shared)
     for deb in "$CACHE"/debs/*.deb; do dpkg -x "$deb" "$TOOLS"; done
     DEBOOTSTRAP_DIR=$TOOLS/usr/share/debootstrap unshare --mount "$TOOLS/usr/sbin/debootstrap" \
-        --variant=minbase --include="$PACKAGES" "$suite" "$CACHE/debian.new" "$mirror"
+        --variant=minbase --include="$FIRST_PACKAGES" "$SUITE" "$CACHE/debian.new" "$mirror"
     mv "$CACHE/debian.new" "$CACHE/debian"
+}
+
+# The hosts cannot pull python:3.13-slim, so this file stands in for it.
+make_base_image() {
+    local image=$CACHE/image
+    rm -rf --one-file-system "$image"
+    cp -a "$CACHE/debian" "$image"
+    # This gives python, pip and the packages the same paths as in the official image.
+    chroot "$image" python3 -m venv /usr/local
+    printf '[global]\nno-index = true\nfind-links = http://10.0.0.10:8001\ntrusted-host = 10.0.0.10\n' >"$image/etc/pip.conf"
+    rm -rf "$image"/{etc/apt/sources.list,var/cache/apt/*,var/lib/apt/lists/*,usr/share/{doc,man,locale}}
+    mkdir -p "$CACHE/share"
+    tar -C "$image" -cf "$CACHE/python.tar" .
+    mv "$CACHE/python.tar" "$CACHE/share"
+    rm -rf --one-file-system "$image"
+}
+
+add_docker() {
+    local new=$CACHE/debian
+    [ -e "$CACHE/share/python.tar" ] || make_base_image
+    # Otherwise the packages would start their servers on this machine.
+    install /dev/stdin "$new/usr/sbin/policy-rc.d" <<<$'#!/bin/sh\nexit 101'
+    DEBIAN_FRONTEND=noninteractive unshare --mount chroot "$new" sh -c "apt-get -qq update &&
+        apt-get -qq -o Dpkg::Options::=--force-unsafe-io install --no-install-recommends ${PACKAGES//,/ } \
+            docker.io docker-cli docker-compose docker-buildx docker-registry ufw"
+    rm "$new/usr/sbin/policy-rc.d"
+    chroot "$new" systemctl disable --quiet docker-registry
+    mkdir -p "$new/etc/docker"
+    echo '{"insecure-registries": ["10.0.0.10/32"]}' >"$new/etc/docker/daemon.json"
 }
 
 adapt_debian() {
     local new=$CACHE/debian unit
     cp /etc/hosts /etc/resolv.conf "$new/etc"
+    [ -z "$WITH_DOCKER" ] || add_docker
     chroot "$new" sh -c 'apt-get -qq update && apt-get clean && apt-get -qq install --download-only haproxy &&
         apt-get -qq install --download-only --no-install-recommends cron'
     echo 'Acquire::Retries "0";' >"$new/etc/apt/apt.conf.d/offline"
     printf '[global]\nno-index = true\nfind-links = /share/wheels\ndisable-pip-version-check = true\n' >"$new/etc/pip.conf"
     echo '127.0.0.1 localhost' >"$new/etc/hosts"
+    [ -z "$WITH_DOCKER" ] || echo '10.0.0.10 registry.example.com' >>"$new/etc/hosts"
     : >"$new/etc/resolv.conf"
     : >"$new/etc/machine-id"
     rm -rf "$new/etc/hostname" "$new/root/.ssh"
@@ -115,18 +154,25 @@ processes_of() {
     done | sort -u
 }
 
+# The first process of a container on that host has the number 1 too, but in a deeper namespace.
 init_of() {
     local pid
     for pid in $(processes_of "$1"); do
-        if grep -qsP '^NSpid:(\t\d+)+\t1$' "/proc/$pid/status"; then echo "$pid"; return; fi
+        if grep -qsP '^NSpid:\t\d+\t1$' "/proc/$pid/status"; then echo "$pid"; return; fi
     done
     fail "host $1 does not run"
 }
 
 # The mounts are in a namespace of their own, so they end with the last process of the host.
 boot() {
-    local host=$DISKS/$1 home=~root group binds=(--bind-ro="$CACHE/share:/share")
-    [ "$1" != 10 ] || binds+=(--bind-ro="$ROOT:$home/totora")
+    local host=$DISKS/$1 home=~root group variables=() options=(--bind-ro="$CACHE/share:/share")
+    [ "$1" != 10 ] || options+=(--bind-ro="$ROOT:$home/totora")
+    if [ -n "$WITH_DOCKER" ]; then
+        # Debian 13 needs cgroups v2. Of the kernel's settings, Docker can change only those of the host's own network.
+        variables=(SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 SYSTEMD_NSPAWN_API_VFS_WRITABLE=network)
+        # The root is an overlay, which cannot hold the overlays of Docker.
+        options+=(--bind="$host/disk/docker:/var/lib/docker" --capability=CAP_NET_ADMIN --system-call-filter='@keyring bpf')
+    fi
     mkdir -p "$host/disk" "$host/root"
     if [ ! -e "$host/disk.img" ]; then
         truncate -s 8G "$host/disk.img"
@@ -141,13 +187,13 @@ boot() {
         # The private /run keeps the files of systemd-nspawn off this machine.
         exec setsid nsenter --net="/run/netns/$NAME-$1" unshare --mount sh -ec '
             mount -o loop,noinit_itable disk.img disk
-            mkdir -p disk/upper disk/work
+            mkdir -p disk/upper disk/work disk/docker
             mount -t overlay overlay -o "lowerdir=$0,upperdir=disk/upper,workdir=disk/work" root
             mount -t tmpfs tmpfs /run
             exec "$@"' "$BASE" \
-            env -i LD_LIBRARY_PATH="$(echo "$TOOLS"/usr/lib/*/systemd)" "$TOOLS/usr/bin/systemd-nspawn" \
+            env -i "${variables[@]}" LD_LIBRARY_PATH="$(echo "$TOOLS"/usr/lib/*/systemd)" "$TOOLS/usr/bin/systemd-nspawn" \
             --register=no --keep-unit --boot --console=pipe --resolv-conf=off --timezone=off --link-journal=no \
-            --machine="$NAME-$1" --hostname="host$1" --directory="$host/root" "${binds[@]}"
+            --machine="$NAME-$1" --hostname="host$1" --directory="$host/root" "${options[@]}"
     ) </dev/null >"$host/console.log" 2>&1 &
 }
 
@@ -178,6 +224,20 @@ end() {
     [ ! -e "/run/netns/$NAME-$1" ] || ip netns delete "$NAME-$1"
 }
 
+# Host 10 builds the images, and stands in for their registry and for the index of pip.
+serve_images() {
+    "$SELF" on 10 bash -e <<'END'
+if systemctl is-active --quiet wheels; then exit; fi
+docker image inspect python:3.13-slim >/dev/null 2>&1 ||
+    docker import --change 'ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin' /share/python.tar python:3.13-slim >/dev/null
+docker tag python:3.13-slim python:3.13-slim-trixie
+echo '{version: 0.1, storage: {filesystem: {rootdirectory: /var/lib/docker-registry}}, http: {addr: "10.0.0.10:5000"}}' \
+    >/etc/docker/registry/config.yml
+systemctl start docker-registry
+systemd-run --quiet --unit=wheels python3 -m http.server --bind 10.0.0.10 --directory /share/wheels 8001
+END
+}
+
 up() {
     local n
     add_switch
@@ -189,6 +249,7 @@ up() {
         boot "$n"
     done
     for n; do wait_for_boot "$n"; done
+    [[ -z $WITH_DOCKER || " $* " != *" 10 "* ]] || serve_images
 }
 
 cut_power() {
@@ -239,6 +300,7 @@ on)
     init=$(init_of "$1")
     shift
     exec nsenter --target "$init" --mount --uts --ipc --net --pid --cgroup --root --wd env -i HOME=/root LANG=C.UTF-8 \
+        ${WITH_DOCKER:+DOCKER_HOST=unix:///run/docker.sock} \
         TERM="${TERM-dumb}" PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin bash -c "cd; ${*:-exec bash -l}"
     ;;
 cut) check_numbers "${1-}"; cut_power "$1" ;;
@@ -246,13 +308,13 @@ wipe) check_numbers "${1-}"; wipe "$1" ;;
 beside) exec nsenter --net="/run/netns/$NAME" "$@" ;;
 down) down ;;
 test)
-    [ ! -e "/run/netns/$NAME" ] || fail "hosts are running, whose disks this would remove: run tools/hosts.sh down"
+    [ ! -e "/run/netns/$NAME" ] || fail "hosts are running, whose disks this would remove: run this script with down"
     prepare
     trap 'kill $(jobs -p) 2>/dev/null || true; wait; down' EXIT
     add_switch
     cd "$ROOT"
     # In the background, because the shell would otherwise notice a signal only after the test.
-    "$SELF" beside .venv/bin/python -u -m tests.deploy.hosts "$@" &
+    "$SELF" beside .venv/bin/python -u -m "$TEST" "$@" &
     wait $!
     ;;
 *) sed -n '2,14s/^# \?//p' "$SELF"; exit 2 ;;

@@ -14,7 +14,7 @@ from totora import __version__
 
 SCRIPTS = sorted(
     path
-    for path in (*DEPLOY.rglob("*"), ROOT / "tools/hosts.sh")
+    for path in (*DEPLOY.rglob("*"), ROOT / "tools/hosts.sh", ROOT / "tools/containers.sh")
     if path.is_file() and (path.suffix == ".sh" or path.read_text().startswith("#!"))
 )
 EDITS = ("requirements.txt", "/healthz", "the settings of Django", "environment")

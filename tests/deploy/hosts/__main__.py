@@ -8,10 +8,10 @@ from support.waiting import eventually_in_thread
 from tests.deploy.hosts.load import WAIT_S, Load
 from tests.deploy.hosts.machines import DESK, IDS, Reader, hosts, is_ready, leader, on, say
 from tests.deploy.hosts.projects import PROJECTS
+from tests.deploy.hosts.steps import BACKUPS, create_old_server, expect_local_reads
 from tests.deploy.page import COMMANDS, NEXT_PAGE
 from tests.machinery.pages import block, guide
 
-BACKUPS = "/var/backups/totora"
 FOR_TEST = """
 ALERT='cat >~root/alert'
 WAIT_S=300
@@ -36,21 +36,6 @@ def expect_release(load, edition, hall, workers=IDS):
     )
 
 
-def expect_local_reads(load):
-    """A browser makes three requests in a row, so its only read may always reach the same host."""
-
-    def confirmations(id):
-        metrics = on(id, "curl -s 127.0.0.1:8080/metrics")
-        return int(re.search(r"^totora_local_confirmations_total (\d+)", metrics, re.MULTILINE)[1])
-
-    before = {id: confirmations(id) for id in IDS}
-    for _ in range(10 * len(IDS)):  # The first read of each worker goes to the leader.
-        load.get("/about")
-    added = [confirmations(id) - before[id] for id in IDS]
-    say(f"of 10 requests each, the hosts have confirmed {added}")
-    assert all(added)
-
-
 def add_cron_job(reader):
     """The line of the page, but for every minute."""
     on(
@@ -68,16 +53,6 @@ def expect_one_cron_run():
     eventually_in_thread("each host has tried the job", lambda: all(map(was_refused, IDS)), WAIT_S, every_s=2)
     runs = "SELECT 'runs=' || count(*) AS n FROM invoices GROUP BY day"
     assert set(re.findall(r"runs=(\d+)", on(1, f'as-service totora sql "{runs}"'))) == {"1"}
-
-
-def create_old_server(reader):
-    """It is the reader's computer under another name. Its file has a row in the WAL, which the project's file lacks."""
-    reader.append("~/.ssh/config", f"Host old.example.com\nHostName 10.0.0.{DESK}\n")
-    reader.run("mkdir -p /srv/shop; cp ~/shop/db.sqlite3 /srv/shop")
-    steps = (
-        "'.dbconfig no_ckpt_on_close on' 'PRAGMA journal_mode = wal' \"UPDATE bookings SET guest = 'Anna'\""
-    )
-    reader.run(f"sqlite3 /srv/shop/db.sqlite3 {steps}; test -s /srv/shop/db.sqlite3-wal")
 
 
 def start(reader, project):

@@ -1,0 +1,32 @@
+"""The steps that are the same with systemd and with Docker."""
+
+import re
+
+from tests.deploy.hosts.machines import DESK, IDS, on, say
+
+BACKUPS = "/var/backups/totora"
+
+
+def create_old_server(reader):
+    """It is the reader's computer under another name. Its file has a row in the WAL, which the project's file lacks."""
+    reader.append("~/.ssh/config", f"Host old.example.com\nHostName 10.0.0.{DESK}\n")
+    reader.run("mkdir -p /srv/shop; cp ~/shop/db.sqlite3 /srv/shop")
+    steps = (
+        "'.dbconfig no_ckpt_on_close on' 'PRAGMA journal_mode = wal' \"UPDATE bookings SET guest = 'Anna'\""
+    )
+    reader.run(f"sqlite3 /srv/shop/db.sqlite3 {steps}; test -s /srv/shop/db.sqlite3-wal")
+
+
+def expect_local_reads(load):
+    """A browser makes three requests in a row, so its only read may always reach the same host."""
+
+    def confirmations(id):
+        metrics = on(id, f"curl -s 10.0.0.{id}:8080/metrics")
+        return int(re.search(r"^totora_local_confirmations_total (\d+)", metrics, re.MULTILINE)[1])
+
+    before = {id: confirmations(id) for id in IDS}
+    for _ in range(10 * len(IDS)):  # The first read of each worker goes to the leader.
+        load.get("/about")
+    added = [confirmations(id) - before[id] for id in IDS]
+    say(f"of 10 requests each, the hosts have confirmed {added}")
+    assert all(added)
