@@ -152,7 +152,7 @@ def test_migrate_records_a_migration_although_another_transaction_keeps_its_turn
 
     holders = []
     pre_save.connect(hold_turn, sender=MigrationRecorder.Migration)
-    # The record of a faked migration has no transaction, like that of one with deferred SQL.
+    # The record of a faked migration has no transaction, like that of one that is not atomic.
     call_command("migrate", "contenttypes", "0001", fake=True, verbosity=0)
     assert len(holders) == len(MigrationRecorder(connection).applied_migrations()) == 1
     assert connection.cursor().execute("PRAGMA busy_timeout").fetchone() == (5_000,)

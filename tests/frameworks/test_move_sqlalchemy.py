@@ -127,6 +127,40 @@ def test_alembic_leaves_no_marked_connection_in_the_pool():
     assert "mark 0" in shell(["bash", "-c", "DATABASE_URL='sqlite+totora://?timeout=60' python migrate.py"])
 
 
+SLOW_REVISION = """
+import pathlib, time
+from alembic import op
+revision, down_revision = "slow", "first"
+def upgrade():
+    op.execute("INSERT INTO events (name, free) VALUES ('Tosca', 1)")
+    # The cluster's first deferred key makes the leader roll this back once, so another process overtakes it.
+    op.execute("CREATE TABLE notes (event REFERENCES events DEFERRABLE INITIALLY DEFERRED)")
+    while len(list(pathlib.Path().glob("*.waits"))) < 3:
+        time.sleep(0.05)
+    time.sleep(1)
+"""
+UPGRADE = """
+import alembic.config, models, os, pathlib, sqlalchemy
+@sqlalchemy.event.listens_for(models.engine, "begin")
+def shorten_timeout(connection):
+    connection.connection.execute("PRAGMA busy_timeout = 100")
+    pathlib.Path(f"{os.getpid()}.waits").touch()
+alembic.config.main(["upgrade", "head"])
+db = models.engine.raw_connection()
+assert db.execute("PRAGMA busy_timeout").fetchone() == (100,)
+db.execute("PRAGMA busy_timeout = 60000")
+os.write(1, b"events: %d;" % db.execute("SELECT count(*) FROM events").fetchone())
+"""
+
+
+def test_concurrent_upgrades_all_succeed_although_a_revision_outlasts_their_timeout():
+    Path("migrations/versions/slow.py").write_text(SLOW_REVISION)
+    Path("upgrade.py").write_text(UPGRADE)
+    run = f"totora run {SERVICE} --dev -- sh -c '{3 * 'python upgrade.py & '} wait'"
+    output = shell(["bash", "-c", f"DATABASE_URL='sqlite+totora://?timeout=60' {run}"])
+    assert output.count("events: 1;") == 3, output
+
+
 def test_failed_revision_changes_nothing_on_a_development_node():
     Path("migrations/versions/wrong.py").write_text(
         "from alembic import op\nrevision, down_revision = 'wrong', 'first'\n"

@@ -1,7 +1,8 @@
 """Lets the command `migrate` wait longer for the write lock than a request.
 
-Django records many migrations only after their commit. The writers that have queued meanwhile come first, and may wait for
-the copy of a large WAL. If the record failed, the next `migrate` would apply that migration again.
+It may have to wait for the migrations of another process. And Django records a migration that is reversed or not atomic
+only after its commit. The writers that have queued meanwhile come first, and may wait for the copy of a large WAL. If the
+record failed, the next `migrate` would run that migration again.
 """
 
 # pyright: basic
