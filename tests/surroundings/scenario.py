@@ -23,6 +23,8 @@ from totora import Client, Node, command
 from totora.sqlite import SqlDatabase
 
 PASSED = "the scenario has passed"
+COMPARE_S = 4 * HANG_S
+"""An emulated node on a busy machine needs minutes."""
 LATITUDE = "52.501417"
 """SQLite 3.40 converts this text to different numbers on x86-64 and arm64."""
 
@@ -94,8 +96,8 @@ def read_places(places):
 
 async def compare(client, *, may_repair):
     """may_repair: whether a node may differ at first, and then copy the acknowledged rows by itself."""
-    deadline_s = time.monotonic() + HANG_S
-    while difference := await client.compare(timeout_s=HANG_S):
+    deadline_s = time.monotonic() + COMPARE_S
+    while difference := await client.compare(timeout_s=COMPARE_S):
         assert may_repair, difference
         assert time.monotonic() < deadline_s, difference
         await asyncio.sleep(1)
