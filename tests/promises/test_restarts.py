@@ -173,7 +173,9 @@ class Run:
                     1
                 )  # A node that agrees with the leader learns of its warning from a report.
                 has_warned = id in self.nodes_that_logged("replay_unverified", "diverged")
-                is_reported = has_warned or self.site.node(id).status().faults
+                status = self.site.node(id).status()
+                # Data on disk whose results agree is served before it is compared, and the status says so.
+                is_reported = has_warned or status.faults or "edited code may have executed" in repr(status)
                 assert is_reported or self.may_be_silent(id), f"node {id} answers {total}: {self.plan}"
 
     def may_be_silent(self, id):
@@ -229,6 +231,11 @@ def test_all_nodes_warn_of_a_replay_that_nothing_confirms(machine, tmp_path, mon
 def test_harmless_edit_that_a_member_confirms_needs_no_copy(tmp_path, monkeypatch):
     run = Run(Restart("memory", "harmless", {1: "kill", 2: "stop", 3: "kill"}), 1, tmp_path, monkeypatch)
     assert not run.nodes_that_logged("replay_unverified", "repaired")
+
+
+def test_replay_on_disk_is_reported_until_it_is_repaired(tmp_path, monkeypatch):
+    plan = Restart("sqlite", "effect", {3: "kill", 2: "cancel", 1: "stop"}, (2, 1, 3), pause_s=1, idle_s=0)
+    assert 3 in Run(plan, 12, tmp_path, monkeypatch).nodes_that_logged("repaired")
 
 
 def test_cancelled_nodes_save_their_state(tmp_path, monkeypatch):
