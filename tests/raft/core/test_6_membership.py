@@ -1045,6 +1045,16 @@ def test_removal_waits_for_a_needed_voter() -> None:
     settled(c, {1, 3}, (1, 3))
 
 
+def test_only_voter_that_can_answer_stays_until_another_has_the_writes_before_the_request() -> None:
+    c = with_lagging(2, 2)
+    goal_index = c.nodes[1].log.last_index
+    assert [each.again for each in chosen(ask(c, remove=[1]), fx.ChangeRefused)] == [True]
+    c.propose(1, b"later")
+    c.advance(300)
+    c.step(1, ev.LagChanged(2, goal_index))
+    assert not chosen(ask(c, remove=[1]), fx.ChangeRefused)
+
+
 @pytest.mark.parametrize("is_down", [False, True])
 def test_voter_that_cannot_answer_is_removed_at_once(is_down: bool) -> None:
     c = with_lagging(2, 2 if is_down else 3)

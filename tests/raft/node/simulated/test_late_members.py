@@ -54,6 +54,35 @@ def test_successor_of_the_only_node_answers_at_once(transport):
     World(1, size=1, joiners=1, machine=Jobs, settings=Settings(transport=transport)).run(scenario)
 
 
+def test_only_node_stays_although_it_is_in_a_slow_command():
+    async def scenario(world):
+        leader, new = await with_history(world)
+        leader.machine.spend = leader._machine_thread.spend
+        job = leader.running.apply(3 * 10**9)
+        await world.sleep(1.5)
+        await leader.running.members.replace(1, 2, new.address)
+        assert new.machine.count == 17
+        await job
+
+    World(1, size=1, joiners=1, machine=Jobs).run(scenario)
+
+
+def test_removal_waits_for_an_old_member_that_has_fallen_behind():
+    async def scenario(world):
+        await world.start_all()
+        leader = await world.elected()
+        await world.sleep(1)
+        slow = world.hosts[leader.id % 3 + 1]
+        slow.machine.spend = slow._machine_thread.spend
+        for _ in range(8):
+            await leader.running.apply(500_000_000)
+        await world.sleep(1.5)
+        await leader.running.members.change(remove=world.hosts.keys() - {slow.id})
+        assert slow.machine.count == 8
+
+    World(1, machine=Jobs).run(scenario)
+
+
 def test_next_leader_waits_too():
     async def scenario(world):
         leader, new = await with_history(world)
