@@ -7,6 +7,8 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, run
 from tests.machinery.expiring import PEM, Files, made
 from totora import Client, Node
+from totora.cli.etcd.flags import Flags
+from totora.cli.etcd.security import peer_contexts
 from totora.raft.system import tls
 
 FLAWS = {
@@ -55,6 +57,22 @@ def test_files_that_do_not_work_are_never_kept(name, tmp_path):
     context = context_of_node(files)
     renew(files, name)
     assert tls.current_context(context) is not context
+
+
+@pytest.mark.parametrize("flaw", FLAWS)
+def test_node_with_the_flags_of_etcd_tries_a_renewal_for_its_host(flaw, tmp_path):
+    renew(files := Files(tmp_path), "localhost")
+    given = {
+        "peer-cert-file": tmp_path / "node-1",
+        "peer-key-file": files.key,
+        "peer-trusted-ca-file": files.ca,
+    }
+    pair = peer_contexts(Flags(given))
+    Node(1, {1: ("localhost", 7000)}, entry_type=str, tls=pair)
+    renew(files, **{"name": "localhost"} | FLAWS[flaw][0])
+    assert all(tls.current_context(each) is each and tls.why_not_renewed(each) for each in pair)
+    renew(files, "localhost")
+    assert not any(tls.current_context(each) is each for each in pair)
 
 
 def test_client_takes_any_renewal(tmp_path):

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Final
 
 from ...raft.system.host_certificates import HostCheck
-from ...raft.system.tls import adjusted_context
+from ...raft.system.tls import adjusted_context, adjusted_pair
 from ..support.exits import Unusable
 from .flags import Flags
 from .table import REFUSED, SUPPORTED, SWITCHES
@@ -55,11 +55,11 @@ def peer_contexts(flags: Flags) -> tuple[ssl.SSLContext, ssl.SSLContext]:
         checks_source=not (flags.is_true(skip) or flags.is_true(f"experimental-{skip}")),
     )
     adjust = _adjustment(flags, check)
-    server = adjusted_context(certificate, key, authority, adjust, is_server=True)
+    of_server = certificate, key
     names_of_client = "peer-client-cert-file", "peer-client-key-file"
     if given := [name for name in names_of_client if name in flags]:
         certificate, key = _required(flags, flags.spelling(given[0]), *names_of_client)
-    return server, adjusted_context(certificate, key, authority, adjust, is_server=False)
+    return adjusted_pair(of_server, (certificate, key), authority, adjust)
 
 
 def _required(flags: Flags, purpose: str, *names: str) -> list[str]:

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from .dialling import task_of
 from .resolving import is_name, look_up, name_of
-from .tls import adjusted_context, common_name
+from .tls import adjusted_pair, common_name
 
 NAMES_MAX: Final = 32
 """The number of DNS names in a certificate that are resolved."""
@@ -74,11 +74,7 @@ def host_contexts(certificate: Path, key: Path, authority: Path) -> tuple[ssl.SS
 
     Raises ConfigurationError if the files cannot be loaded.
     """
-    server, client = (
-        adjusted_context(certificate, key, authority, HostCheck().apply_to, is_server=is_server)
-        for is_server in (True, False)
-    )
-    return server, client
+    return adjusted_pair((certificate, key), (certificate, key), authority, HostCheck().apply_to)
 
 
 def host_check_of(context: ssl.SSLContext | None) -> HostCheck | None:
