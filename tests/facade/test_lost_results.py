@@ -128,6 +128,13 @@ def counter(base):
         async def never_run(self, case: str) -> None:
             self.count += 1
 
+        @command
+        def never_awaited(self, case: str) -> None:
+            async def helper():
+                self.count += 1
+
+            return helper()
+
         @query
         def total(self) -> int:
             return self.count
@@ -146,7 +153,7 @@ def test_classes_on_a_node_and_a_client(base, has_key):
         Client(nodes, objects=[remote], settings=settings),
     ):
         for own in local, remote:
-            for name, case in *calls, ("never_run", ""):
+            for name, case in *calls, ("never_run", ""), ("never_awaited", ""):
                 before, key = own.total.wait(), f"{own is local} {name} {case}"
                 for _ in range(1 + has_key):
                     error = error_of(

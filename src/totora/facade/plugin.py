@@ -42,10 +42,6 @@ class CallerObjects(Protocol):
     def unguard_state(self) -> None:
         """Stop reporting uses of the objects' state, which `guard_state` has begun."""
 
-    def checks_result_late(self, command: str) -> bool:
-        """Whether the node checks the result of this command only when its changes can no longer be undone."""
-        ...
-
     def kept_result(self, command: str, outcome: KeptOutcome) -> msgspec.Raw | OutcomeUnknown:
         """Return the result that was stored for an idempotency key, converted to the present result type of the
         command.

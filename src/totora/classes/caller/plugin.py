@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction, unwrap
 from typing import Final
 
 import msgspec
@@ -48,14 +47,6 @@ class _CallerObjects:
     def unguard_state(self) -> None:
         for replica in self._machine.objects.values():
             unguard(replica)
-
-    def checks_result_late(self, command: str) -> bool:
-        kind = next((each for each in self._machine.command_types if each.message.__name__ == command), None)
-        if kind is None or kind.replica.__totora_transactional__:
-            return False
-        # The result of a decorated coroutine or generator is refused because its body has not run.
-        body = unwrap(kind.method.function)
-        return not (iscoroutinefunction(body) or isgeneratorfunction(body) or isasyncgenfunction(body))
 
     def kept_result(self, command: str, outcome: KeptOutcome) -> msgspec.Raw | OutcomeUnknown:
         values = outcome.original or outcome.results.values
