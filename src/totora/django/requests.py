@@ -1,6 +1,6 @@
 """Tracks the request that each thread serves, for local reads.
 
-With ASGI too, Django sends the signals of a request in the thread that runs its queries.
+With ASGI too, Django signals the start and the end of a request in the thread that runs its queries.
 """
 
 # pyright: basic
@@ -62,11 +62,15 @@ def _request_in(frame: FrameType) -> Any:
 def _begin(environ: Any = None, scope: Any = None, **_: object) -> None:
     method = (environ or {}).get("REQUEST_METHOD") or (scope or {}).get("method")
     _current.request = Request(uses_snapshots=method in ("GET", "HEAD"))
+    if scope:
+        scope[__name__] = _current.request
 
 
-def _note_failure(**_: object) -> None:
-    if (request := _current.request) is not None:
-        request.has_failed = True
+def _note_failure(request: object = None, **_: object) -> None:
+    """Mark a request as failed. With ASGI, Django may call this in another thread, so the scope has the request too."""
+    scope = getattr(request, "scope", None)  # Middleware may use that name for something else.
+    if failed := _current.request or (isinstance(scope, dict) and scope.get(__name__)):
+        failed.has_failed = True
 
 
 def _end(**_: object) -> None:

@@ -412,8 +412,10 @@ def remember(folder):
             get("/plain", two_blocks, is_asgi=is_asgi)
             assert locks == [False, False, False, True]
 
-        is_asgi, before = False, views()[0]
         settings.MIDDLEWARE = [f"{__name__}.around_all"]
+        is_asgi = True  # Django then reports the view's exception in another thread.
+        assert [is_early("/c/1", step) for step in (conflict, views, views)] == [False, True, False]
+        is_asgi, before = False, views()[0]
         assert not is_early("/c/1", conflict)
         assert not is_early("/b/1"), "the route is known by the first statement of the middleware's block"
         with ThreadPoolExecutor(4) as threads:
