@@ -38,6 +38,8 @@ def migrate(barrier, races):
         return execute(sql, *rest)
 
     pre_migrate.connect(lambda **_: barrier.wait(), weak=False)
+    if not races:  # The protection must not depend on an open connection.
+        pre_migrate.connect(lambda **_: connection.close(), weak=False)
     for handler in report, add_missing_row:
         post_migrate.connect(handler, sender=apps.get_app_config("shop"))
     try:

@@ -35,6 +35,10 @@ CREATE = """
 CreateModel("Item", [("price", IntegerField(db_index=True)), ("id", AutoField(primary_key=True))], {"db_table": "items"}),
 RunSQL("INSERT INTO items (price) VALUES (5)", "")"""
 MULTIPLY = 'RunSQL("UPDATE items SET price = price * 10", "UPDATE items SET price = price / 10")'
+# After a change of Item, Django then renders ContentType again, but delays that for Permission.
+ADD_TAG = """
+CreateModel("Tag", [("id", AutoField(primary_key=True)), ("kind", ForeignKey("contenttypes.ContentType", CASCADE))]),
+AddField("Item", "tag", ForeignKey("shop.Tag", CASCADE, null=True))"""
 CONTENT = """
 SELECT price FROM items UNION ALL SELECT app || name FROM django_migrations
 UNION ALL SELECT sql FROM sqlite_master WHERE tbl_name = 'items' UNION ALL SELECT model FROM django_content_type
@@ -85,7 +89,7 @@ def test_concurrent_runs_have_the_result_of_one_run_with_a_file(project):
     add(project, "2", MULTIPLY, after="1")
     add(project, "3", MULTIPLY, after="2")
     add(project, "squashed", f"{MULTIPLY}, {MULTIPLY}", after="1", replaces="2 3")
-    add(project, "4", MULTIPLY, after="squashed")
+    add(project, "4", f"{MULTIPLY}, {ADD_TAG}", after="squashed")
     output = compare(f"""{TOGETHER} 'CREATE TABLE "django_migrations"' 'INSERT INTO "django_content_type"'""")
     assert sorted(re.findall(r"applied shop\.(\w+)", output)) == ["1", "4", "squashed"]
     assert rows(project, "SELECT * FROM defaults") == [("one",)]
@@ -115,6 +119,14 @@ def test_squashed_faked_and_reversed_migrations_take_effect_as_often_as_asked(pr
     add(project, "squashed", f"{MULTIPLY}, {MULTIPLY}", after="4", replaces="5 6")
     assert "applied a part of shop.squashed: run migrate again" in project.run(MIGRATE, code=1)
     assert price_after(TOGETHER) == 5_000
+
+
+def test_process_that_starts_between_the_parts_of_a_squash_skips_none(project):
+    add(project, "1", CREATE, replaces="a b")
+    add_other_process(project, "2", after="1")
+    add(project, "3", MULTIPLY, after="2", replaces="a b")
+    project.run(MIGRATE)
+    assert rows(project, "SELECT price FROM items") == [(50,)]
 
 
 def test_run_succeeds_if_another_applies_the_migration_that_has_lost_the_write_lock(project):
