@@ -21,7 +21,7 @@ BUGS: Final = (
         "last_answering_majority_given_up",
         "A change of the members keeps a majority that has applied the log.",
         "docs/design/members.md",
-        [(membership._must_apply_first, "applied_index < goal_index", "False")],
+        [(membership._must_apply_first, "applied_index < goal.commit_index", "False")],
         tests=["test_needed_voter_applies_the_log_before_it_votes", "test_removal_waits_for_a_needed_voter"],
         unlikely="It needs a log that takes long to execute.",
     ),

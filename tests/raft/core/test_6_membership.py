@@ -1055,6 +1055,36 @@ def test_only_voter_that_can_answer_stays_until_another_has_the_writes_before_th
     assert not chosen(ask(c, remove=[1]), fx.ChangeRefused)
 
 
+@pytest.mark.parametrize("is_repeated", [False, True])
+def test_removal_that_was_given_up_waits_for_later_writes_too(is_repeated: bool) -> None:
+    c = with_lagging(2, 2)
+    goal_index = c.nodes[1].log.last_index
+    ask(c, remove=[1])
+    c.propose(1, b"later")
+    for _ in range(6):
+        c.advance(500)
+        if is_repeated:
+            ask(c, remove=[1])
+    c.step(1, ev.LagChanged(2, goal_index))
+    assert bool(chosen(ask(c, remove=[1]), fx.ChangeRefused)) != is_repeated
+
+
+@pytest.mark.parametrize("added", [[], [4]])
+def test_change_does_not_wait_for_a_backlog_that_all_voters_have(added: list[int]) -> None:
+    """The leader is always one entry ahead of the others."""
+    c = with_lagging(3, 4)
+    for _ in range(4):
+        c.propose(1, b"slow")
+    c.advance(300)
+    for applied_index in 1, 2:
+        assert 1 in c.nodes[1].configuration.voters
+        for id in 1, 2, 3:
+            c.step(1, ev.LagChanged(id, applied_index + (id == 1)))
+        ask(c, [wanted(id) for id in added], [1])
+        c.advance(300)
+    assert c.nodes[2].configuration.voters == {2, 3, *added}
+
+
 @pytest.mark.parametrize("is_down", [False, True])
 def test_voter_that_cannot_answer_is_removed_at_once(is_down: bool) -> None:
     c = with_lagging(2, 2 if is_down else 3)
