@@ -75,6 +75,26 @@ def test_node_with_the_flags_of_etcd_tries_a_renewal_for_its_host(flaw, tmp_path
     assert not any(tls.current_context(each) is each for each in pair)
 
 
+@pytest.mark.parametrize("flag", ["peer-cert-allowed-cn", "peer-cert-allowed-hostname"])
+def test_renewal_needs_a_name_that_the_flags_of_etcd_allow(flag, tmp_path):
+    renew(files := Files(tmp_path), "localhost")
+    (tmp_path / "server").write_bytes((tmp_path / "node-1").read_bytes())
+    given = {
+        "peer-cert-file": tmp_path / "server",
+        "peer-client-cert-file": tmp_path / "node-1",
+        "peer-key-file": files.key,
+        "peer-client-key-file": files.key,
+        "peer-trusted-ca-file": files.ca,
+        flag: "localhost,allowed",
+    }
+    context = Node(1, {1: ("localhost", 7000)}, entry_type=str, tls=peer_contexts(Flags(given))).tls[1]
+    renew(files, "other")
+    assert tls.current_context(context) is context
+    assert "an allowed" in tls.why_not_renewed(context)
+    renew(files, "allowed")
+    assert tls.current_context(context) is not context
+
+
 def test_client_takes_any_renewal(tmp_path):
     context = (files := Files(tmp_path)).pair("node-1")[1]
     renew(files, "shop", purpose=ExtendedKeyUsageOID.CLIENT_AUTH)

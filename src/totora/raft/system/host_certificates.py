@@ -52,21 +52,29 @@ class HostCheck:
 
         source: the IP address of the other side if it has opened the connection.
         """
-        name = common_name(certificate)
-        pairs = certificate.get("subjectAltName", ())
-        hosts: list[str] = [value for kind, value in pairs if kind in ("DNS", "IP Address")]
+        if (why := self.refusal_of_names(certificate)) is not None:
+            return why
+        hosts = _hosts_in(certificate)
+        if not hosts or source is None or not self.checks_source or await _is_for_address(hosts, source):
+            return None
+        shown = f"shows the certificate of {common_name(certificate)!r}"
+        return f"{shown}, which is not for its address {source}: add that address, or a name for it"
+
+    def refusal_of_names(self, certificate: Mapping[str, Any]) -> str | None:
+        """Return why a certificate is refused from any address, or None. A node checks its own renewals with this."""
+        name, hosts = common_name(certificate), _hosts_in(certificate)
         shown = f"shows the certificate of {name!r}"
         if self.common_names and name not in self.common_names:
             return f"{shown}, which is not an allowed common name of peers"
         if self.hosts and not any(_is_for(hosts, host) for host in self.hosts):
             return f"{shown}, which is not for an allowed host name of peers"
-        if not hosts:
-            if self.common_names:
-                return None
+        if not hosts and not self.common_names:
             return f"{shown}, which names no host: use the certificate of a peer, or allow this common name"
-        if source is None or not self.checks_source or await _is_for_address(hosts, source):
-            return None
-        return f"{shown}, which is not for its address {source}: add that address, or a name for it"
+        return None
+
+
+def _hosts_in(certificate: Mapping[str, Any]) -> list[str]:
+    return [value for kind, value in certificate.get("subjectAltName", ()) if kind in ("DNS", "IP Address")]
 
 
 def host_contexts(certificate: Path, key: Path, authority: Path) -> tuple[ssl.SSLContext, ssl.SSLContext]:
