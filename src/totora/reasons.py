@@ -6,7 +6,8 @@ writer of the sentence adds a `Reason`. Messages carry it as a string, so that a
 * The value of a `Reason` names the case.
 * An empty or unknown string means a case that this release does not treat specially.
 * None means that no reason was given, as by all releases up to 0.11.0. Only then is the sentence read, with
-  `EARLIER_PHRASES`. Some refusals of connections, which no code treats specially, still give none.
+  `EARLIER_PHRASES`. Some refusals of connections, which no code treats specially, still give none. Nor does the outcome
+  of a command, which must be the same in all releases. So the words for `RESULT_LOST` are a part of the stored format.
 """
 
 from __future__ import annotations
@@ -36,6 +37,7 @@ class Reason(StrEnum):
     NO_LATER_VERSION = "no_later_version"  # No member knows a later version than the others.
     STATEMENT_TIMEOUT = "statement_timeout"  # A SQL read has reached `Settings.command_timeout_s`.
     QUERY_TIMEOUT = "query_timeout"  # A running query has reached the timeout of its caller.
+    RESULT_LOST = "result_lost"  # A command of a plain class has run, and only its result was refused.
 
     # These reasons say why a connection was refused.
     OTHER_CLUSTER = "other_cluster"
@@ -67,6 +69,7 @@ EARLIER_PHRASES: Final = {
     Reason.STAYS_A_LEARNER: "stays a learner",
     Reason.NO_LATER_VERSION: "^all members know version",
     Reason.STATEMENT_TIMEOUT: "command_timeout_s",
+    Reason.RESULT_LOST: "^ took effect, but its result ",  # This follows the name of the command.
     Reason.OTHER_CLUSTER: "belongs to cluster",
     Reason.OTHER_ENTRY_TYPE: "another entry type",
     Reason.EMPTY_MEMBER: r"^node \d+ has an empty data directory, but is a member already",

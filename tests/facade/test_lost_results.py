@@ -124,6 +124,11 @@ def counter(base):
             return [result]
 
         @command
+        def uncopied(self, case: str):
+            self.count += 1
+            return re
+
+        @command
         @passed_on
         async def never_run(self, case: str) -> None:
             self.count += 1
@@ -153,7 +158,7 @@ def test_classes_on_a_node_and_a_client(base, has_key):
         Client(nodes, objects=[remote], settings=settings),
     ):
         for own in local, remote:
-            for name, case in *calls, ("never_run", ""), ("never_awaited", ""):
+            for name, case in *calls, ("uncopied", ""), ("never_run", ""), ("never_awaited", ""):
                 before, key = own.total.wait(), f"{own is local} {name} {case}"
                 for _ in range(1 + has_key):
                     error = error_of(

@@ -69,8 +69,14 @@ def test_failed_restore_keeps_its_stored_sentence():
     assert stored in sentences_in("state/replica/repairing/repair.py")
 
 
+def test_lost_result_keeps_its_stored_sentences():
+    """Replicas compare the outcome of a command, so it has no reason, and its words are part of its format."""
+    stored = {"took effect, but its result", "1 took effect, but its result cannot be sent: 1"}
+    assert stored <= set(sentences_in("classes/declaring/call_results.py"))
+
+
 def test_every_phrase_of_the_table_is_pinned():
-    assert {each.reason for each in OF_NODES} == set(EARLIER_PHRASES)
+    assert {each.reason for each in OF_NODES} | {Reason.RESULT_LOST} == set(EARLIER_PHRASES)
 
 
 @pytest.mark.ci

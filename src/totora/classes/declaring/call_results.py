@@ -1,7 +1,7 @@
 """Wrappers that check, copy or translate the result of a method, for plain and transactional classes.
 
 Replicas compare the results of the commands that every node executes. So the wrappers depend on the feature level of
-the log entry. Callers raise `ResultLost` for the words "took effect, but its result".
+the log entry. The errors of commands that took effect must keep the phrase of `Reason.RESULT_LOST`.
 """
 
 from __future__ import annotations
