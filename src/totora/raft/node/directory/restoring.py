@@ -43,6 +43,10 @@ class OwnData(Protocol):
         """Whether the machine's data included no command when it was last opened or restored."""
         ...
 
+    def reserve_bytes(self) -> int:
+        """Return the disk space that the log must leave free, even before the first commit after a start."""
+        ...
+
     def is_older(self, pieces: Iterator[bytes]) -> bool:
         """Whether the machine's data may lack commands that this snapshot or checkpoint includes. Reads only its first
         part.
