@@ -81,6 +81,20 @@ def test_program_that_ends_by_cancellation_stops_its_node_cleanly(
         pass  # The directory and the port are free.
 
 
+@pytest.mark.filterwarnings("error")
+def test_generator_that_the_loop_closes_stops_its_node_cleanly(tmp_path):
+    async def provide():
+        async with Node(1, free_addresses(1), machine=Total(), data_dir=tmp_path) as node:
+            yield node
+
+    async def use(provider):
+        await (await anext(provider)).apply(5, timeout_s=HANG_S)
+
+    provider = provide()
+    asyncio.run(use(provider))
+    assert any(tmp_path.rglob("*.checkpoint"))
+
+
 @pytest.mark.parametrize("end", [cancel_a_scope, leave_a_task_group])
 def test_stuck_stop_lets_the_program_end(end, monkeypatch):
     monkeypatch.setattr(stopping, "GRACE_S", 0.01)

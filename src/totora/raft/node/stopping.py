@@ -34,7 +34,13 @@ def start_stop(steps: Callable[[], Awaitable[None]]) -> asyncio.Task[None]:
                 await asyncio.wait([task])
 
     async def run() -> None:
-        await anext(guard := keep_loop_running())
+        nonlocal is_loop_ending
+        guard = keep_loop_running()
+        try:
+            await anext(guard)
+        except ResourceWarning:
+            # The loop is already closing its generators, one of which stops the node, and warnings are errors.
+            is_loop_ending = True
         try:
             await steps()
         finally:
