@@ -14,6 +14,7 @@ import pytest
 from tests.promises.kinds import KINDS, MEMORY, VARYING_SNAPSHOTS, Kind
 from tests.promises.site import Site
 from totora import RaftError, ReplayMismatch
+from totora.state.replica.saver import StateSaver
 
 MACHINES = {
     "memory": KINDS["memory"],
@@ -88,7 +89,7 @@ async def end(host, how):
 class Run:
     """Carries out a `Restart`, and checks each answer.
 
-    totals: all that the nodes have answered since the restart.
+    totals: all that the nodes have answered since the restart. last_totals: the last answer of each.
     """
 
     def __init__(self, plan, seed, folder, monkeypatch):
@@ -100,7 +101,7 @@ class Run:
             source=kind.source.replace("price(amount)", "(10 if amount == 10 else price(amount))")
         )
         self.plan, self.site = plan, Site(kind, folder, monkeypatch, seed)
-        self.world, self.totals = self.site.world, set()
+        self.world, self.totals, self.last_totals = self.site.world, set(), {}
         self.site.run(self._scenario)
 
     async def _scenario(self, site):
@@ -167,6 +168,7 @@ class Run:
         with self._allowing(RaftError):
             total = await self.site.at[id].total(timeout_s=30)
             self.totals.add(total)
+            self.last_totals[id] = total
             if total != TOTAL:
                 assert self.plan.edit == "effect", self.plan
                 await self.world.sleep(
@@ -217,6 +219,25 @@ def test_killed_node_that_leads_takes_the_state_of_the_others(is_young, tmp_path
 def test_two_killed_nodes_without_a_checkpoint_do_not_confirm_each_other(tmp_path, monkeypatch):
     plan = Restart("memory", "effect", {1: "kill", 3: "stop", 2: "kill"}, order=(1, 3, 2), is_young=True)
     assert Run(plan, 7, tmp_path, monkeypatch).totals == {TOTAL}
+
+
+def test_killed_majority_waits_for_a_member_that_starts_a_moment_later(tmp_path, monkeypatch):
+    plan = Restart("memory", "effect", {1: "kill", 2: "kill", 3: "stop"}, pause_s=1)
+    assert Run(plan, 1, tmp_path, monkeypatch).totals == {TOTAL}
+
+
+def test_late_checksums_of_a_slow_leader_still_lead_to_a_repair(tmp_path, monkeypatch):
+    def finish_late(saver, *outcome, finish=StateSaver._finished):
+        is_slow = Site.current.rate == 2 and saver._raft.role_name == "leader"
+        saver._clock.call_at(saver._clock.now_ns() + is_slow * 4 * 10**9, lambda: finish(saver, *outcome))
+
+    monkeypatch.setattr(StateSaver, "_finished", finish_late)
+    run = Run(
+        Restart("memory", "effect", {1: "kill", 2: "kill", 3: "stop"}, pause_s=1), 1, tmp_path, monkeypatch
+    )
+    assert run.nodes_that_logged("replay_unverified")
+    assert run.nodes_that_logged("repaired") >= {1, 2}
+    assert run.last_totals == dict.fromkeys((1, 2, 3, 4), TOTAL)
 
 
 @pytest.mark.parametrize("machine", ["memory", "varying_snapshots"])
