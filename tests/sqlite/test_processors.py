@@ -119,6 +119,26 @@ def test_known_difference_keeps_the_last_original_from_stopping(start):
     World(1, machine=Words).run(scenario)
 
 
+@pytest.mark.parametrize("former_leader", ["stays", "crashes", pytest.param("freezes", marks=pytest.mark.ci)])
+def test_node_with_a_known_difference_copies_before_it_writes_as_the_leader(start, former_leader):
+    async def scenario(world):
+        leader, same, other = await led_by_first(world, start, X86, X86, ARM)
+        for _ in range(2):  # The second difference falls into the pause between two repairs.
+            await add(leader, "minor() || ''")
+            await world.sleep(12)
+        assert other.running.status().diverged
+        await leader.running.transfer(other.id)
+        if former_leader == "crashes":
+            leader.kill()
+        elif former_leader == "freezes":
+            leader.pause()
+        await add(other, "'a'")
+        await world.until(lambda: not other.running.status().diverged, within_s=120, step_s=1)
+        assert await words(other) == await words(same) == [str(OLD), str(OLD), "a"]
+
+    World(1, machine=Words).run(scenario)
+
+
 def test_another_processor_does_not_hide_another_sqlite(start):
     async def scenario(world):
         leader, *followers = await led_by_first(world, start, X86, ARM, ARM)
