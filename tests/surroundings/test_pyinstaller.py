@@ -11,8 +11,11 @@ from tests.surroundings.installed import AGENTS, ROOT, needs, running
 pytestmark = [pytest.mark.ci, *needs("agents")]
 
 PROGRAM = """
+from importlib.resources import files
+
 from totora.sqlite.default import connect, service
 
+assert files("totora.monitoring").joinpath("page.html").read_bytes()
 with service.testing():
     db = connect(timeout=45)
     db.execute("CREATE TABLE answers AS SELECT 42")
