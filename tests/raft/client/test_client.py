@@ -90,7 +90,12 @@ def test_timeout_grows_for_each_slow_node(
     def attempt(ports: Any, timeout_ns: int, address: Address, *others: Any, ended: Any, **more: Any) -> Any:
         timeouts.append(timeout_ns // 1_000_000)
         why = second if address == nodes[2] else LATE
-        return ClientEnd(ports, timeout_ns, address, *others, ended=lambda end, _: ended(end, why), **more)
+
+        def end_with_why(end: ClientEnd, _: object) -> None:
+            end.is_late = why == LATE
+            ended(end, why)
+
+        return ClientEnd(ports, timeout_ns, address, *others, ended=end_with_why, **more)
 
     monkeypatch.setattr(connection, "ClientEnd", attempt)
 
