@@ -14,6 +14,7 @@ import pytest
 from tests.promises.kinds import KINDS, MEMORY, VARYING_SNAPSHOTS, Kind
 from tests.promises.site import Site
 from totora import RaftError, ReplayMismatch
+from totora.state.replica.judging.replay_judge import ReplayJudge
 from totora.state.replica.saver import StateSaver
 
 MACHINES = {
@@ -226,15 +227,39 @@ def test_killed_majority_waits_for_a_member_that_starts_a_moment_later(tmp_path,
     assert Run(plan, 1, tmp_path, monkeypatch).totals == {TOTAL}
 
 
-def test_late_checksums_of_a_slow_leader_still_lead_to_a_repair(tmp_path, monkeypatch):
+def test_starting_the_stopped_node_first_keeps_its_state_under_load(tmp_path, monkeypatch):
+    plan = Restart(
+        "memory", "effect", {1: "kill", 2: "kill", 3: "stop"}, (3, 1, 2), pause_s=1, has_calls=True
+    )
+    assert Run(plan, 2, tmp_path, monkeypatch).totals == {TOTAL}
+
+
+def delay_checksums(monkeypatch):
     def finish_late(saver, *outcome, finish=StateSaver._finished):
         is_slow = Site.current.rate == 2 and saver._raft.role_name == "leader"
         saver._clock.call_at(saver._clock.now_ns() + is_slow * 4 * 10**9, lambda: finish(saver, *outcome))
 
     monkeypatch.setattr(StateSaver, "_finished", finish_late)
-    run = Run(
-        Restart("memory", "effect", {1: "kill", 2: "kill", 3: "stop"}, pause_s=1), 1, tmp_path, monkeypatch
-    )
+
+
+def delay_replay(monkeypatch):
+    def replay_slowly(judge, replaying=ReplayJudge.replaying):
+        context = judge._context
+        if Site.current.rate == 2 and context.raft.id == 1 and not judge.is_unchecked:
+            context.applier.pause()
+            context.clock.call_at(context.clock.now_ns() + 6 * 10**9, context.applier.resume)
+        replaying(judge)
+
+    monkeypatch.setattr(ReplayJudge, "replaying", replay_slowly)
+
+
+@pytest.mark.parametrize(
+    ("delay", "is_young"), [(delay_checksums, False), (delay_checksums, True), (delay_replay, False)]
+)
+def test_late_checksums_of_a_slow_leader_still_lead_to_a_repair(delay, is_young, tmp_path, monkeypatch):
+    delay(monkeypatch)
+    plan = Restart("memory", "effect", {1: "kill", 2: "kill", 3: "stop"}, pause_s=1, is_young=is_young)
+    run = Run(plan, 1, tmp_path, monkeypatch)
     assert run.nodes_that_logged("replay_unverified")
     assert run.nodes_that_logged("repaired") >= {1, 2}
     assert run.last_totals == dict.fromkeys((1, 2, 3, 4), TOTAL)
