@@ -123,8 +123,9 @@ def test_squashed_faked_and_reversed_migrations_take_effect_as_often_as_asked(pr
 
 def test_process_that_starts_between_the_parts_of_a_squash_skips_none(project):
     add(project, "1", CREATE, replaces="a b")
-    add_other_process(project, "2", after="1")
-    add(project, "3", MULTIPLY, after="2", replaces="a b")
+    add(project, "2", "AddField('Item', 'stock', IntegerField(null=True))", after="1")
+    add_other_process(project, "3", after="2")
+    add(project, "4", MULTIPLY, after="3", replaces="a b")
     project.run(MIGRATE)
     assert rows(project, "SELECT price FROM items") == [(50,)]
 
