@@ -83,17 +83,16 @@ KINDS = {each.__name__: each for each in (Words, Applied, WithoutSnapshots, InMe
 
 def use_other_sqlite():
     """`minor()` has another result in each version, and `recent()` is missing with the cause `lacks`."""
-    connect, minor = sqlite3.connect, cause("minor", 50)
-    has_recent = not cause("lacks")
+    minor, has_recent = cause("minor", 50), not cause("lacks")
 
-    def connect_with_functions(*arguments, **options):
-        connection = connect(*arguments, **options)
-        connection.create_function("minor", 0, lambda: minor, deterministic=True)
-        if has_recent:
-            connection.create_function("recent", 0, lambda: "new", deterministic=True)
-        return connection
+    class WithFunctions(sqlite3.Connection):
+        def __init__(self, *arguments, **options):
+            super().__init__(*arguments, **options)
+            self.create_function("minor", 0, lambda: minor, deterministic=True)
+            if has_recent:
+                self.create_function("recent", 0, lambda: "new", deterministic=True)
 
-    sqlite3.connect, sqlite3.sqlite_version = connect_with_functions, f"3.{minor}.0"
+    sqlite3.Connection, sqlite3.sqlite_version = WithFunctions, f"3.{minor}.0"
 
 
 if "KIND" in os.environ:
