@@ -108,7 +108,7 @@ BUGS: Final = (
         "compacted_beyond_its_snapshot",
         "Entries after the snapshot are not deleted.",
         "paper 7",
-        [(WriteAheadLog.compact, "if successor.first_index - 1 > base_index:", "if False:")],
+        [(WriteAheadLog._count_segments_until, "if successor.first_index - 1 > base_index:", "if False:")],
         tests=["test_leading_segments_are_dropped"],
         unlikely="This needs a snapshot and several segments after it.",
     ),

@@ -54,7 +54,7 @@ class Reserve:
     def missing_bytes(self) -> int:
         """The disk space that must still be allocated for the next segment, and for files that grow."""
         # If the log waits for space, the snapshot that would free it must not wait for the log.
-        if self._room.is_log_waiting:
+        if self._room.postponed_bytes:
             return SPARE_BYTES
         return SPARE_BYTES + self._segment_bytes - self.allocated_bytes
 
@@ -90,7 +90,7 @@ class Reserve:
             kept_bytes = max(COMMIT_BYTES, room.reserve_bytes - room.borrowed_bytes) + room.pending_bytes()
             # Some network file systems always report 0. On a disk that is really full, the allocation fails.
             must_wait = 0 < self._disk.free_bytes() < self._segment_bytes + kept_bytes
-            room.is_log_waiting = must_wait and room.is_guarded
+            room.postponed_bytes = self._segment_bytes if must_wait and room.is_guarded else 0
             if must_wait:
                 raise OSError(errno.ENOSPC, "too little space left")
 

@@ -474,12 +474,7 @@ class WriteAheadLog:
         """
         if self._broken is not None:
             raise self._broken
-        extents, keep = self._segments.extents, 0
-        for at, successor in enumerate(extents[1:], start=1):
-            if successor.first_index - 1 > base_index:
-                break
-            if successor.header.can_begin:
-                keep = at
+        extents, keep = self._segments.extents, self._count_segments_until(base_index)
         if keep:
             self._segments.extents = extents[keep:]
             self._note_base()
@@ -487,6 +482,19 @@ class WriteAheadLog:
         with self._last_failure_unless_short():
             self._remove_unused(max(1, REMOVAL_BYTES // self._segment_bytes))
         return bool(self._unused)
+
+    def bytes_until(self, base_index: LogIndex) -> int:
+        """Return about how much disk space `compact` would free. Any thread may call this."""
+        return self._count_segments_until(base_index) * self._segment_bytes
+
+    def _count_segments_until(self, base_index: LogIndex) -> int:
+        keep = 0
+        for at, successor in enumerate(self._segments.extents[1:], start=1):
+            if successor.first_index - 1 > base_index:
+                break
+            if successor.header.can_begin:
+                keep = at
+        return keep
 
     # -- segments
 

@@ -27,6 +27,7 @@ class SqliteHooks(NamedTuple):
         rows.
     new_damage_check: returns a function for any thread, which checks the whole file, and describes any damage.
     reopen: after FileChanged, set the file aside, and continue with an empty one.
+    discard: replace the file with an empty one, to make room for a restore.
     is_wal_large: whether a save must hurry, because SQLite cannot reuse its WAL meanwhile. Any thread may call this
         one.
     """
@@ -42,6 +43,7 @@ class SqliteHooks(NamedTuple):
     check_file: Callable[[], None]
     new_damage_check: Callable[[], Callable[[], str | None]]
     reopen: Callable[[], None]
+    discard: Callable[[], None]
     is_wal_large: Callable[[], bool]
 
 
@@ -57,6 +59,7 @@ NO_HOOKS: Final = SqliteHooks(
     check_file=lambda: None,
     new_damage_check=lambda: lambda: None,
     reopen=lambda: None,
+    discard=lambda: None,
     is_wal_large=lambda: False,
 )
 """The hooks of a stored machine that is no `SqliteMachine`, which do nothing."""

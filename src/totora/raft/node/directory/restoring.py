@@ -53,6 +53,10 @@ class OwnData(Protocol):
         """
         ...
 
+    def catch_up(self, read: Callable[[], Iterator[bytes]]) -> None:
+        """Replace the machine's data with the verified snapshot or checkpoint that `read` yields."""
+        ...
+
     def continue_after(self, pieces: Iterator[bytes]) -> None:
         """Keep the machine's data on disk, because it is at least as recent as this snapshot or checkpoint.
 
