@@ -1038,11 +1038,12 @@ def test_removal_waits_for_a_needed_voter() -> None:
     c = with_lagging(2, 3)
     ask(c, [wanted(3)])
     c.advance(300)
-    assert [each.again for each in chosen(ask(c, remove=[2]), fx.ChangeRefused)] == [True]
-    c.step(1, ev.LagChanged(3, c.nodes[1].log.last_index))
     ask(c, remove=[2])
     c.advance(300)
     settled(c, {1, 3}, (1, 3))
+    assert [each.again for each in chosen(ask(c, remove=[1]), fx.ChangeRefused)] == [True]
+    c.step(1, ev.LagChanged(3, c.nodes[1].log.last_index))
+    assert not chosen(ask(c, remove=[1]), fx.ChangeRefused)
 
 
 def test_only_voter_that_can_answer_stays_until_another_has_the_writes_before_the_request() -> None:

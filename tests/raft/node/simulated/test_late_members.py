@@ -97,11 +97,12 @@ def test_next_leader_waits_too():
 
 
 @pytest.mark.parametrize("method", ["remove", "demote"])
-def test_third_node_votes_at_once_but_the_others_stay_until_it_answers(method):
+def test_third_node_votes_at_once_but_another_stays_until_it_answers(method):
     async def scenario(world):
         leader, new = await with_history(world)
         await leader.running.members.add(3, new.address, timeout_s=1)
         leave = getattr(leader.running.members, method)
+        await leave(3 - leader.id, timeout_s=1)
         with pytest.raises(OutcomeUnknown, match="node 3 is still executing the log"):
             await leave(leader.id, timeout_s=0.2)
         await world.sleep(7)
