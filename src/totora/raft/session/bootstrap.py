@@ -268,7 +268,7 @@ class Bootstrap:
         which one that is.
         """
         family = (each for each in self._answers if (":" in each[0]) == (":" in address[0]))
-        found = (each.store_id for each in self._answers.values() if isinstance(each, Present))
+        found = {each.store_id for each in self._answers.values() if isinstance(each, Present)}
         return self._silent.issuperset(family) and self.me.store_id in found
 
     def _others(self) -> list[tuple[Address, Present]]:
