@@ -35,6 +35,7 @@ LIMITS = {
     "totora.raft.node.health.faults:REPEATS_NS": "RecentCount._rises",
     "totora.raft.client.routine:QUERIES_MAX": "RoutineQueries._answers",
     "totora.state.apply.calls:RESULTS_MAX": "KeptResults._batches",
+    "totora.state.execution.usage:CLIENTS_MAX": "_Period.clients _Period.names",
     "totora.state.replica.evidence.reports:VIEWS_MAX": "Reports.views StateReport.views",
     "totora.sqlite.connections.leader.turns:ENDED_MAX": "totora.sqlite.connections.steps.Reply Turns._ended",
     # These have an item for each term in the log, so they shrink with it.

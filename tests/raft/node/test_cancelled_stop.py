@@ -8,6 +8,7 @@ import uvloop
 
 from support.ports import free_addresses
 from support.waiting import HANG_S
+from tests.machinery import probe
 from totora import Node
 from totora.raft.node import stopping
 from totora.sim import World
@@ -139,7 +140,7 @@ def test_cancelled_read_does_not_end_the_stop():
         node = await world.hosts[1].start()
         await node.apply(5)
         others = asyncio.all_tasks()
-        node._started()._reader._begin(asyncio.sleep(100))
+        probe.runtime(node)._reader._begin(asyncio.sleep(100))
         (read,) = asyncio.all_tasks() - others
         world.loop.call_later(1, read.cancel)
         await node.stop()
