@@ -52,6 +52,12 @@ WORKS = {
     "closed client": ("--master", "with totora.Client(NODES): pass"),
     "closed channels": ("--master", f"{CHANNELS}; channels[0].close()"),
 }
+STARTS_ANOTHER = """
+import time
+from totora.raft.system.native_threads import start_thread
+totora.raft.system.uwsgi.ENDING_S = 1
+start_thread(lambda: (time.sleep(0.2), start_thread(lambda: time.sleep(60), "totora-b")), "totora-a")
+"""
 IMITATION = """
 import os, sys, types
 sys.modules["uwsgi"] = types.SimpleNamespace(has_threads=0, masterpid=os.getpid, opt={})
@@ -117,6 +123,7 @@ def test_workers_and_their_replacements_answer(name, tmp_path):
     [
         pytest.param("query()", 1, True, id="open"),
         pytest.param("query(); service.close()", 0, False, id="closed"),
+        pytest.param(STARTS_ANOTHER, 1, True, id="an ending thread starts another"),
         pytest.param("asyncio.run(asyncio.to_thread(query))", 0, True, id="opened by another thread"),
     ],
 )

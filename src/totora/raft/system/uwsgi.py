@@ -47,7 +47,8 @@ def guard_uwsgi_master() -> None:
 def _check_when_loaded(frame: FrameType, event: str, _: object) -> None:
     if event == "return" and frame.f_back is None:
         sys.setprofile(None)
-        for thread in filter(_is_ours, threading.enumerate()):
+        # The threads are listed anew each time, because a node that is stopping may start another.
+        while thread := next(filter(_is_ours, threading.enumerate()), None):
             thread.join(ENDING_S)
             if thread.is_alive():
                 # After any other exception, uWSGI would still fork its workers, unless it has --need-app.
