@@ -41,7 +41,9 @@ class Tally(Replicated):
 def outcome_of(call):
     try:
         return type(call.wait()).__name__
-    except (RaftError, RemoteError) as error:
+    except RemoteError as error:  # From 0.13.0 on, this is a subclass that is also a `ResultLost`.
+        return f"RemoteError: {error}"
+    except RaftError as error:
         return f"{type(error).__name__}: {error}"
 
 

@@ -7,25 +7,31 @@ from __future__ import annotations
 
 from typing import Final
 
+from ...class_names import encoded_as
 from ...errors import CommandFailed, ConfigurationError, RemoteError, ResultLost, ResultTooLarge
 
 
+@encoded_as("totora.raft.wire.lost_results:CommandResultLost")
 class CommandResultLost(ResultLost, CommandFailed):
     """A lost result of a state machine with `apply`. `error` says why it is lost."""
 
 
+@encoded_as("totora.raft.wire.lost_results:LargeResultLost")
 class LargeResultLost(ResultLost, ResultTooLarge):
     """A result that does not fit into a message."""
 
 
+@encoded_as("totora.raft.wire.lost_results:MistypedResultLost")
 class MistypedResultLost(ResultLost, ConfigurationError):
     """A result that does not have the declared type."""
 
 
+@encoded_as("totora.raft.wire.lost_results:RemoteResultLost")
 class RemoteResultLost(ResultLost, RemoteError):
     """A result that cannot be encoded, as a client reports it."""
 
 
+@encoded_as("totora.raft.wire.lost_results:LocalResultLost")
 class LocalResultLost(ResultLost, TypeError):
     """A result that cannot be encoded, as a node reports it to its own process."""
 
