@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from tests.machinery.headings import anchors
+from tests.machinery.headings import FENCE, anchors
 from tests.machinery.pages import ROOT
 
 DOCS = ROOT / "docs"
@@ -32,12 +32,31 @@ def test_readme_is_a_short_front_page():
 
 
 def test_published_addresses_still_exist():
-    """Each line of the file has a page of release 0.11.0, and for the guide and the reference also its anchors."""
+    """Each line of the file has a page of 0.11.0 or 0.12.0. The first pages, guide and reference also list anchors."""
     missing = []
     for line in Path(__file__).with_name("addresses.txt").read_text().splitlines():
         page, *published = line.split()
         missing += [f"{page}#{name}" for name in set(published) - anchors(ROOT / page)]
     assert missing == []
+
+
+def test_no_heading_is_left_only_for_its_address():
+    """Such a section is empty, or has only a few words and a link. An anchor keeps the address without a heading."""
+    empty = []
+    for page in *DOCS.rglob("*.md"), ROOT / "README.md", ROOT / "ARCHITECTURE.md":
+        text = re.sub(r"<span .*?</span>", "", FENCE.sub("CODE", page.read_text()))
+        for level, heading, body, next_level in re.findall(r"\n(##+) (.+)((?s:.*?))(?=\n(#+) |\Z)", text):
+            own_words = re.sub(r"\[.*?\]\(.*?\)", "", body, flags=re.DOTALL).split()
+            has_subsections = len(next_level) > len(level)
+            if len(own_words) < 8 and "CODE" not in body and not has_subsections:
+                empty.append(f"{page.name}: {heading}")
+    assert empty == []
+
+
+def test_parts_that_contributing_names_exist():
+    (named,) = re.findall(r'The parts ("[^.]+)', " ".join((ROOT / "CONTRIBUTING.md").read_text().split()))
+    parts = re.findall(r"(.+) <parts/", (DOCS / "index.md").read_text())
+    assert set(re.findall(r'"(.+?)"', named)) <= set(parts)
 
 
 def test_links_in_messages_and_scripts_resolve():
