@@ -1,5 +1,6 @@
 """ARCHITECTURE.md and the docstrings of the packages describe the source as it is."""
 
+import ast
 import re
 from functools import cache
 from pathlib import Path
@@ -73,6 +74,21 @@ def test_wrong_reference_is_noticed(reference):
 
 def test_references_of_the_overview_exist():
     assert [name for name in references(read(OVERVIEW)) if not exists(name)] == []
+
+
+def test_reading_path_exists_and_has_the_stated_length():
+    lines = 0
+    for file, names in re.findall(r"^\| \d+ \| `(.+?)` \|(.+?)\|", read(OVERVIEW), re.MULTILINE):
+        module = ast.parse(read(SOURCE / file))
+        lines += module.body[0].end_lineno  # The docstring.
+        for name in re.findall(r"`(.+?)`", names):
+            node = module
+            for part in name.split("."):
+                node = next((child for child in node.body if getattr(child, "name", "") == part), None)
+                assert node, f"{file} has no {name}"
+            lines += node.end_lineno - node.lineno + 1
+    (stated,) = re.findall(r"about ([\d,]+) lines", read(OVERVIEW))
+    assert lines == pytest.approx(int(stated.replace(",", "")), rel=0.1)
 
 
 def test_map_has_each_main_folder():
