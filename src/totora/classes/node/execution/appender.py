@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from ....config import Settings
 from ....raft.core.events import EffectsProposed, Proposed
+from ....raft.core.messages import TRY_AGAIN
 from ....raft.session.engine import Engine
 from ....state.execution.pacing import Pieces, piece_bytes_for
 from ....state.execution.pieces import is_last_piece
@@ -119,7 +120,7 @@ class Appender:
         if self._log.last_index == expected_index:
             return True
         for part in self.cancel():  # The core has not seen these proposals, so it has not responded.
-            self._engine.refuse(part.proposal, "transfer")
+            self._engine.refuse(part.proposal, TRY_AGAIN)
         return False
 
     def cancel(self) -> Sequence[Part]:
