@@ -2,10 +2,11 @@
 
     python -m bench.django_pages [--rounds 5] [--seconds 2] [--workers 6] [--systems file PostgreSQL leader local]
 
-All connections are persistent, and the workers are spread over the three hosts. `page` has 20 reads, and `row` one.
-In `mix`, every tenth request writes, and `atomic` is that with ATOMIC_REQUESTS. In `distant`, one worker on the host of
-a follower or standby serves `page`, and a round trip between hosts takes 1 ms. With the same delay, all workers
-run transactions of 3 statements in `buy`, and of 30 in `basket`. Only `local` has these two loads.
+The site has 100 tables. All connections are persistent, and the workers are spread over the three hosts. `page` has
+20 reads, and `row` one. In `mix`, every tenth request writes, and `atomic` is that with ATOMIC_REQUESTS. `checkout` is
+a transaction of 26 reads and 4 writes. In `distant`, one worker on the host of a follower or standby serves `page`,
+and a round trip between hosts takes 1 ms. With the same delay, all workers run transactions of 3 statements in `buy`,
+and of 30 in `basket`. Only `local` has these two loads.
 
 Each line of the output has the figures of one load and system, with a value for each round.
 If a system lacks an acknowledged write, that is a failure, and those that took turns with it print no figures either.
@@ -32,12 +33,15 @@ from bench.systems.shop.comparison import Deployment, Figures, rounded
 from bench.systems.web.servers import Servers, forget_deployment, missing, running, start_nodes, started
 from support.ports import HOST
 
-__all__ = ["main"]
+__all__ = ["deploy", "main"]
 
 SYSTEMS: Final = "file", "PostgreSQL", "leader", "local"
 ON_TOTORA: Final = "leader", "local"
 ROUND_TRIP_MS: Final = 1.0
 TIMEOUT_S: Final = 20
+FILL_S: Final = 300
+SIZES: Final = {"tables": 100, "page": 20, "checkout": 30}
+"""The numbers of tables and statements that the manual states."""
 
 
 def _setup(system: str, folder: Path, host: int, ports: dict[int, int]) -> dict[str, object]:
@@ -63,7 +67,15 @@ def _has_led(servers: Servers, id: int) -> bool:
     return '"became_leader"' in "".join(servers.processes.lines(id))
 
 
-def deploy(system: str, worker_count: int, delay_ms: float, folder: Path, stack: ExitStack) -> Deployment:
+def deploy(
+    system: str,
+    worker_count: int,
+    delay_ms: float,
+    folder: Path,
+    stack: ExitStack,
+    prefix: Sequence[str] = (),
+) -> Deployment:
+    """Start the site, fill it, and warm it up. prefix: the words before the command of each node and worker."""
     is_postgresql = system == "PostgreSQL"
     servers = stack.enter_context(
         running(system, folder, None) if is_postgresql else started(lambda _: None, folder, None)
@@ -71,19 +83,24 @@ def deploy(system: str, worker_count: int, delay_ms: float, folder: Path, stack:
     far_ports = stack.enter_context(delayed(servers.ports, delay_ms))
     hosts = [2, 3, 1]  # That of the primary or leader is last.
     if system in ON_TOTORA:
-        start_nodes("totora.django", servers, peer_ports=far_ports)
+        start_nodes("totora.django", servers, prefix, far_ports)
         hosts.sort(key=lambda id: _has_led(servers, id))
     processes = stack.enter_context(worker_processes())
     workers: list[Worker] = []
     for id, host in zip(range(worker_count), cycle(hosts)):
         ports = dict(enumerate(far_ports, 1)) | {host: servers.ports[host - 1]}
-        workers.append(
-            Worker(processes, id, python(_setup(system, folder, host, ports), "bench.systems.pages.worker"))
-        )
-    if (found := workers[0].ask("fill")) != {"reads": 20}:
-        raise RuntimeError(f"the page has {found}")
-    deployment = Deployment(servers, workers, None, Counter())
-    for load in "page", "buy", "atomic":  # The first request connects, and compiles its statements.
+        command = python(_setup(system, folder, host, ports), "bench.systems.pages.worker")
+        workers.append(Worker(processes, id, [*prefix, *command]))
+    if (found := workers[0].ask("fill", seconds=FILL_S)) != SIZES:
+        raise RuntimeError(f"the site has {found}, and not {SIZES}")
+    # Counting the statements of a checkout has bought one product.
+    deployment = Deployment(servers, workers, None, Counter(orders=1, sold=1))
+    for load in (
+        "page",
+        "buy",
+        "checkout",
+        "atomic",
+    ):  # The first request connects, and compiles its statements.
         deployment.measure(load, 0)
     return deployment
 
@@ -108,7 +125,7 @@ def compare(systems: dict[str, Deployment], loads: Sequence[str], rounds: int, s
         short = rounded(figures)
         emit(workers=len(systems[name].workers), load=load, system=name, **short)
         medians = "".join(f"  {field} {median(values):<6g}" for field, values in short.items())
-        print(f"{load:<8}{name:<11}{medians}", file=sys.stderr)
+        print(f"{load:<9}{name:<11}{medians}", file=sys.stderr)
 
 
 def _calibrated_delay_ms() -> float:
@@ -135,7 +152,7 @@ def main() -> None:
     forget_deployment()
     distant_ms = _calibrated_delay_ms()
     parts = [
-        (["page", "mix", "atomic", "row"], names, options.workers, 0.0),
+        (["page", "mix", "atomic", "row", "checkout"], names, options.workers, 0.0),
         (["distant"], names, 1, distant_ms),
         # The delay does not reach a file or the standbys of PostgreSQL, so their writes would not be comparable.
         (["buy", "basket"], ["local"] if "local" in names else [], options.workers, distant_ms),

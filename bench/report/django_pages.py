@@ -14,6 +14,7 @@ LOADS: Final = {
     "mix": "the same with 10 % writing requests",
     "atomic": "that with `ATOMIC_REQUESTS`",
     "row": "one read",
+    "checkout": "a checkout: 26 reads and 4 writes",
     "distant": "20 reads, one worker, distant hosts",
 }
 TRANSACTIONS: Final = {
@@ -38,18 +39,19 @@ def django_pages(results: Results) -> str:
         rows.append([title, *rates.values(), rates["local"].relative_to(rates["PostgreSQL"])])
     used = [
         [
-            title,
+            f"{page}: {title}",
             *(
-                Samples(us / 1e3 for us in case.samples(field, system=name, load="page")).median
+                Samples(us / 1e3 for us in case.samples(field, system=name, load=load)).median
                 for name in SYSTEMS
             ),
         ]
+        for load, page in (("page", "20 reads"), ("checkout", "a checkout"))
         for field, title in (("total_us", "workers and servers"), ("leader_us", "the busiest server"))
     ]
     parts = (
         table(["pages/s", *SYSTEMS.values(), "ratio of that to PostgreSQL"], rows),
         paragraph(f"A round trip between the distant hosts took {case.samples('round_trip_ms')} ms."),
-        table(["processor time for 20 reads, ms", *SYSTEMS.values()], used),
+        table(["processor time, ms", *SYSTEMS.values()], used),
     )
     return "\n\n".join(parts)
 

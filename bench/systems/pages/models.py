@@ -4,8 +4,12 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from django.contrib.auth.models import User
 from django.db import models
+
+from bench.systems.site_tables import generate_models
 
 
 class Category(models.Model):  # type: ignore[misc]
@@ -31,3 +35,10 @@ class Review(models.Model):  # type: ignore[misc]
 class Order(models.Model):  # type: ignore[misc]
     product = models.ForeignKey(Product, models.CASCADE)
     buyer = models.ForeignKey(User, models.CASCADE)
+
+
+_OWNERS: Final = Product, Category, Review, Order, User
+# With the four tables above and Django's eight, the site has 100.
+_GENERATED: Final = generate_models(__name__, _OWNERS, 88)
+PRODUCT_DETAILS: Final = _GENERATED[:: len(_OWNERS)][:7]
+"""The generated models that have a row for each product. The others stay empty."""

@@ -1,4 +1,4 @@
-"""A page of 20 reads, a page of one read, and the purchase of one product or of a basket."""
+"""A page of 20 reads, a page of one read, the purchase of one product or of a basket, and a checkout."""
 
 # pyright: basic, reportAttributeAccessIssue=false, reportGeneralTypeIssues=false
 
@@ -7,12 +7,12 @@ from __future__ import annotations
 from typing import Any, Final
 
 from django.db import transaction
-from django.db.models import Avg
+from django.db.models import Avg, F, Sum
 from django.http import HttpResponse
 from django.shortcuts import render
 from django.urls import path
 
-from bench.systems.pages.models import Category, Order, Product, Review
+from bench.systems.pages.models import PRODUCT_DETAILS, Category, Order, Product, Review
 
 PRODUCTS: Final = 200
 BASKET_PRODUCTS: Final = 10
@@ -54,4 +54,25 @@ def basket(request: Any, id: int) -> object:
     return buy(request, id, BASKET_PRODUCTS)
 
 
-urlpatterns = [path(f"{view.__name__}/<int:id>", view) for view in (page, row, buy, basket)]
+def checkout(request: Any, id: int) -> object:
+    """Buy one product as a real shop does: the whole request is a transaction of 26 reads and 4 writes."""
+    with transaction.atomic(savepoint=False):
+        buyer_id = request.user.id
+        product = Product.objects.select_for_update().get(id=id)
+        product.sold += 1
+        product.save(update_fields=["sold"])
+        receipt = [product.category.name, Review.objects.filter(product=product, author=buyer_id).exists()]
+        for model in PRODUCT_DETAILS:
+            details = model.objects.filter(owner=product)
+            receipt += [
+                details.select_related("owner").get(code="main").title,
+                details.filter(is_public=False).first(),
+                details.aggregate(total=Sum("amount"))["total"],
+            ]
+        for model in PRODUCT_DETAILS[:2]:
+            model.objects.filter(owner=product).update(quantity=F("quantity") + 1)
+        Order.objects.create(product=product, buyer_id=buyer_id)
+    return HttpResponse(str(receipt).encode())
+
+
+urlpatterns = [path(f"{view.__name__}/<int:id>", view) for view in (page, row, buy, basket, checkout)]

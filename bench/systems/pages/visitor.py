@@ -19,12 +19,12 @@ from django.core.management import call_command
 from django.db import connection
 from django.db.models import Sum
 
-from bench.systems.pages.models import Category, Order, Product, Review
+from bench.systems.pages.models import PRODUCT_DETAILS, Category, Order, Product, Review
 from bench.systems.pages.views import BASKET_PRODUCTS, PRODUCTS
 
 SESSION_KEY: Final = "s" * 32
 CSRF_TOKEN: Final = "t" * 32
-PURCHASES: Final = {"buy": 1, "basket": BASKET_PRODUCTS}
+PURCHASES: Final = {"buy": 1, "basket": BASKET_PRODUCTS, "checkout": 1}
 """The views that write, with the number of products that each buys."""
 MIXED_LOADS: Final = "mix", "atomic"
 """The loads in which every tenth request is a purchase."""
@@ -39,7 +39,7 @@ class Visitor:
         self._number = random.randrange(10)
 
     def fill(self) -> dict[str, int]:
-        """Returns the number of statements of a page."""
+        """Create the tables and their rows. Return the number of tables, and of the statements of two pages."""
         call_command("migrate", run_syncdb=True, verbosity=0)
         User.objects.bulk_create(User(id=n, username=f"user {n}") for n in range(1, 101))
         Category.objects.bulk_create(Category(id=n, name=f"category {n}") for n in range(8))
@@ -50,6 +50,10 @@ class Visitor:
             Review(product_id=n % PRODUCTS, author_id=n % 97 + 1, stars=n % 5, text="good " * 30)
             for n in range(10 * PRODUCTS)
         )
+        for model in PRODUCT_DETAILS:
+            model.objects.bulk_create(
+                model(owner_id=n, code="main", title=f"detail {n}", amount=n) for n in range(PRODUCTS)
+            )
         session = {
             auth.SESSION_KEY: "1",
             auth.BACKEND_SESSION_KEY: "django.contrib.auth.backends.ModelBackend",
@@ -58,10 +62,14 @@ class Visitor:
         Session.objects.save(SESSION_KEY, session, datetime.now(UTC) + timedelta(days=1))
         if connection.vendor == "postgresql":
             connection.cursor().execute("ANALYZE")
+        counts = {view: self._count_statements(view) for view in ("page", "checkout")}
+        return {"tables": len(connection.introspection.django_table_names(only_existing=True)), **counts}
+
+    def _count_statements(self, view: str) -> int:
         connection.force_debug_cursor = True
-        self.request("page")
+        self.request(view)
         connection.force_debug_cursor = False
-        return {"reads": len(connection.queries)}
+        return sum(not query["sql"].startswith(("BEGIN", "COMMIT")) for query in connection.queries)
 
     def request(self, view: str) -> None:
         # With one mode for all requests, a file would either fail its writers, or serve one page at a time.
