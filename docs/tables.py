@@ -13,17 +13,19 @@ import totora
 from totora.raft.system.log_messages import EVENTS
 
 MIB = 1 << 20
-SETTING = re.compile(r"^(\w+(?:, \w+)*): (.*(?:\n {4}.*)*)", re.MULTILINE)
+SETTING = re.compile(r"^(?:(.+):\n\n)?(\w+(?:, \w+)*): (.*(?:\n {4}.*)*)", re.MULTILINE)
 PLACEHOLDER = re.compile(r"\{(\w+)[^}]*\}")
 BARE_OPTION = re.compile(r"(?<![`\w])--[a-z-]+")
 SUFFIXES = {"counter": "_total", "gauge": "", "histogram": "", "info": "_info"}
 
 
 def settings():
-    """The fields of `Settings`, with the descriptions in its docstring."""
+    """The fields of `Settings`, with the groups and descriptions in its docstring."""
     defaults = {field.name: field.default for field in fields(totora.Settings)}
     yield "setting", "default", "meaning"
-    for listed, meaning in SETTING.findall(inspect.getdoc(totora.Settings)):
+    for group, listed, meaning in SETTING.findall(inspect.getdoc(totora.Settings)):
+        if group:
+            yield f"**{group}**", "", ""
         names = listed.split(", ")
         yield (
             ", ".join(f"`{name}`" for name in names),

@@ -25,7 +25,9 @@ from totora import Node
 from totora.objects import Barriers, Counter, Locks, Queue, Set
 
 REFERENCE: Final = Path(__file__).parents[2] / "docs/reference"
-DIRECTIVE: Final = re.compile(r"^\.\. auto(class|function):: (\S+)\n((?:   :.*\n)*)", re.MULTILINE)
+DIRECTIVE: Final = re.compile(
+    r"^\.\. auto(class|function):: ([\w.]+)(?:\(\))?\n((?:   :.*\n)*)", re.MULTILINE
+)
 PYTHON: Final = re.compile(r"^```py(?:thon)?\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 EXAMPLE: Final = re.compile(r"(?:^|\n\n)((?:    .*\n*)+)")
 HANG_S: Final = 60

@@ -21,7 +21,7 @@ from totora import (
 )
 
 
-def test_help_begins_with_an_example_that_runs(tmp_path, monkeypatch, capsys):
+def test_help_has_an_example_that_runs(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     code = re.search(r"\n\n(    .*?)\n\n(?=\S)", totora.__doc__, re.DOTALL)[1]
     exec(with_free_ports(textwrap.dedent(code)), {"__name__": __name__})  # noqa: S102

@@ -14,7 +14,6 @@ REFERENCE = Path(__file__).parents[2] / "docs/reference.md"
 MODULES = sorted(
     {
         "totora",
-        "totora.machines.replicated",
         *re.findall(r"^\| `(totora[.\w]*)`", REFERENCE.read_text("utf-8"), re.MULTILINE),
     }
 )

@@ -30,7 +30,7 @@ LIMITS = {
     "totora.raft.core.log:TAIL_BYTES_MAX": "totora.raft.core.batch.Batch RaftLog._tail",
     "totora.raft.storage.recovery:TAIL_BYTES_MAX": "Recovered.tail",
     "totora.raft.storage.wal:RECENT_BYTES_MAX": "WriteAheadLog._recent",
-    "totora.raft.node.health.measures:EVENTS_MAX": "totora.raft.node.health.measures.Event",
+    "totora.raft.node.health.measures:EVENTS_MAX": "totora.raft.node.health.measures.LoggedEvent",
     "totora.raft.node.health.delays:HISTORY_MAX": "totora.raft.node.health.delays.Second",
     "totora.raft.node.health.faults:REPEATS_NS": "RecentCount._rises",
     "totora.raft.client.routine:QUERIES_MAX": "RoutineQueries._answers",

@@ -5,6 +5,9 @@
 - `monitor`: publishes the state of a node over HTTP, for Prometheus, load balancers and people.
 """
 
+from ..raft.node.health.delays import Second
+from ..raft.node.health.measures import LoggedEvent
+from ..raft.node.health.metrics import Metric, Sample
 from .monitor import Monitor
 
-__all__ = ["Monitor"]
+__all__ = ["LoggedEvent", "Metric", "Monitor", "Sample", "Second"]

@@ -31,6 +31,7 @@ from .locks import Election, Lock, Locks
 from .mirrors import Mirror
 from .once import Once, Run
 from .queues import DeadLetter, DeadLetters, Queue, Task
+from .requests import Stream
 
 __all__ = [
     "Barriers",
@@ -51,6 +52,7 @@ __all__ = [
     "Queue",
     "Run",
     "Set",
+    "Stream",
     "Task",
     "Versioned",
 ]

@@ -33,6 +33,6 @@ class Batteries:
 
     @property
     def replicated(self) -> Sequence[Replicated]:
-        """The replicated objects behind the dictionary, the locks, the queue and the barriers."""
+        """Internal: the replicated objects behind the dictionary, the locks, the queue and the barriers."""
         handles = (self.kv, self.locks, self.jobs, self.barriers)
         return [replica for handle in handles for replica in handle.replicated]

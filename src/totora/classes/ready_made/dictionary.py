@@ -199,6 +199,7 @@ class Dictionary(Replicated):
 
     @in_steps
     def pass_time(self, age_ns: int) -> Steps[None]:
+        """Delete the keys that have expired."""
         super().pass_time(age_ns)
         for key in self._deadlines.take_due(age_ns):
             self._remove(self.items[key])
@@ -254,7 +255,7 @@ class Dictionary(Replicated):
         return page, None if next(keys, None) is None else last
 
     def keys_after(self, prefix: str, after: str | None) -> Iterator[str]:
-        """Iterate in order over the keys that begin with `prefix`, starting behind `after` unless that is None."""
+        """Internal: iterate in order over the keys that begin with `prefix`, starting behind `after` unless that is None."""
         keys = self._keys.after(prefix, inclusive=True) if after is None else self._keys.after(after)
         return takewhile(lambda key: key.startswith(prefix), keys)
 

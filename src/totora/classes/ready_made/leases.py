@@ -67,6 +67,7 @@ class Leases(Replicated):
 
     @in_steps
     def pass_time(self, age_ns: int) -> Steps[None]:
+        """End the leases that have expired."""
         super().pass_time(age_ns)
         unfinished: list[tuple[LeaseHolder, object]] = []
         for lease in self._deadlines.take_due(age_ns):

@@ -115,7 +115,7 @@ class Queue(LeaseHolder):
 
     @property
     def fifos(self) -> tuple[Backlog[int, None], Backlog[int, None]]:
-        """The jobs that wait, for metrics: `ready` and `returned`."""
+        """Internal: the jobs that wait, for metrics: `ready` and `returned`."""
         return self.ready, self.returned
 
     @command
@@ -126,29 +126,29 @@ class Queue(LeaseHolder):
         return self.last
 
     def insert(self, job: Job, is_delayed: bool) -> None:
-        """Add a job to which a transaction has given the next ID, or a higher one."""
+        """Internal: add a job to which a transaction has given the next ID, or a higher one."""
         if job.id in self.jobs:
             raise AssertionError(f"{object_name(self)} has a job {job.id} already, which would be lost")
         self.last = job.id
         (self.keep if is_delayed else self.add)(job)
 
     def add(self, job: Job) -> None:
-        """Add a job with an existing ID at the end of the queue."""
+        """Internal: add a job with an existing ID at the end of the queue."""
         self.keep(job)
         self.make_ready(job.id)
 
     def keep(self, job: Job) -> None:
-        """Add a job that no worker gets before `make_ready`."""
+        """Internal: add a job that no worker gets before `make_ready`."""
         self.jobs[job.id] = job
         self._ids.add(job.id)
 
     def make_ready(self, id: int) -> None:
-        """Put a job that neither waits nor is taken at the end of the queue."""
+        """Internal: put a job that neither waits nor is taken at the end of the queue."""
         self.ready[id] = None
         self._assign_jobs()
 
     def pop(self, id: int) -> Job:
-        """Remove and return a job that neither waits nor is taken."""
+        """Internal: remove and return a job that neither waits nor is taken."""
         if self.endings is not None:
             self.endings.job_left(id)
         self._ids.remove(id)
@@ -210,7 +210,7 @@ class Queue(LeaseHolder):
             self.deliver(job, lease)
 
     def deliver(self, job: int, lease: int) -> None:
-        """Give a job that neither waits nor is taken to a worker that no longer waits."""
+        """Internal: give a job that neither waits nor is taken to a worker that no longer waits."""
         self.taken[lease] = job
         wake(self, lease)
         known = self.jobs[job]

@@ -64,13 +64,13 @@ class Discovery:
             _check_address(*address)
 
     def own_address(self) -> Address:
-        """Return the address under which the others reach this node. Raises ConfigurationError if it cannot be derived
+        """Internal: return the address under which the others reach this node. Raises ConfigurationError if it cannot be derived
         from the hostname.
         """
         return self.address or _address_of_host(self.names, socket.gethostname())
 
     def listens_at(self) -> Address:
-        """Return the address to listen on: all interfaces if the address was derived from the hostname, because a new
+        """Internal: return the address to listen on: all interfaces if the address was derived from the hostname, because a new
         name may not resolve yet.
         """
         own = self.own_address()

@@ -60,6 +60,7 @@ class Wanted(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def votes(self) -> bool:
+        """Internal: whether the member is meant to vote."""
         return self.voter is not False
 
 

@@ -118,15 +118,15 @@ class TableView(Mapping[K, V]):
             raise AttributeError(f"{type(self).__name__!r} object has no attribute 'copy'")
         return dict(self.items())
 
-    def keys(self) -> _Keys[K]:
+    def keys(self) -> TableKeys[K]:
         """Return the keys, in their order."""
         return _Keys(self)
 
-    def values(self) -> _Values[V]:
+    def values(self) -> TableValues[V]:
         """Return the values, in the order of their keys."""
         return _Values(self)
 
-    def items(self) -> _Items[K, V]:
+    def items(self) -> TableItems[K, V]:
         """Return the keys with their values, in the order of the keys."""
         return _Items(self)
 
@@ -366,3 +366,10 @@ class _Items(ItemsView[K, V]):
 
     def __reversed__(self) -> Iterator[tuple[K, V]]:
         return self._view._items(reverse=True)
+
+
+# These are the public names. The classes keep their own, because those can appear in the error of a command, which
+# replicas compare.
+TableKeys = _Keys
+TableValues = _Values
+TableItems = _Items

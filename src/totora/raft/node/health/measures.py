@@ -60,7 +60,7 @@ class Histogram:
         return longest_s
 
 
-class Event(NamedTuple):
+class LoggedEvent(NamedTuple):
     """An event that the node has logged.
 
     time_s: seconds since 1970.
@@ -85,7 +85,7 @@ class Measures:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self.writes, self.commits, self.lag = Histogram(), Histogram(), Histogram()
-        self.events: deque[Event] = deque(maxlen=EVENTS_MAX)
+        self.events: deque[LoggedEvent] = deque(maxlen=EVENTS_MAX)
         self.event_counts: Counter[str] = Counter()
         self.leader_changes = self.leaders_found = 0
         self._has_leader = False
@@ -140,4 +140,4 @@ class Measures:
 
     def logged(self, level: str, event: str, fields: dict[str, Any]) -> None:
         self.event_counts[event] += 1
-        self.events.append(Event(self._clock.wall_ns() / 1e9, level, event, fields))
+        self.events.append(LoggedEvent(self._clock.wall_ns() / 1e9, level, event, fields))
