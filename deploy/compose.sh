@@ -18,5 +18,7 @@ private='^(10\.[0-9]+|172\.(1[6-9]|2[0-9]|3[01])|192\.168|100\.(6[4-9]|[7-9][0-9
 NODE_CA=$(cat certs/ca.pem)
 NODE_CERT=$(cat "certs/node-$NODE_ID.pem")
 NODE_KEY=$(cat "certs/node-$NODE_ID.key")
-export NODE_ID NODE_ADDRESS NODE_HOST NODE_CA NODE_CERT NODE_KEY
+NODE_RESTIC=$([ ! -e restic.env ] || cat restic.env)
+NODE_COPY_SCRIPT=$(cat host/totora-copy-backups)
+export NODE_ID NODE_ADDRESS NODE_HOST NODE_CA NODE_CERT NODE_KEY NODE_RESTIC NODE_COPY_SCRIPT
 exec docker --host "ssh://root@$NODE_HOST" compose --file compose-site.yaml --env-file environment "${@:2}" <&3

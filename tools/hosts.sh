@@ -31,7 +31,8 @@ WITH_DOCKER=${HOSTS_WITH_DOCKER-}
 if [ -n "$WITH_DOCKER" ]; then
     # Debian 13 has Compose 2, and is also the system of python:3.13-slim. It begins with only the packages of that
     # image, and those that the Dockerfiles install.
-    SUITE=trixie FIRST_PACKAGES=python3,python3-venv,tzdata,ca-certificates,curl,tini TEST=tests.deploy.hosts.containers
+    SUITE=trixie FIRST_PACKAGES=python3,python3-venv,tzdata,ca-certificates,curl,restic,tini
+    TEST=tests.deploy.hosts.containers
 fi
 
 fail() {
