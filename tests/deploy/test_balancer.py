@@ -32,6 +32,31 @@ def test_script_stops_at_the_first_host_that_a_balancer_loses(desk, command, por
     assert restarted(desk) == "1"
 
 
+LOSES_PORT = f"{RESTARTED} && touch closed-$target; [ -e closed-$target ] && echo 8000"
+
+
+@pytest.mark.parametrize("again", ["./switch.sh 1", "./deploy.sh 1", "./switch.sh 1 --web-only"])
+def test_repeated_change_loses_no_second_host(desk, again):
+    probe(desk, LOSES_PORT)
+    for command in "./switch.sh 1", again, again:
+        assert "remove the file stopped-1" in desk.run(command, code=1)
+        assert restarted(desk) == "1"
+
+
+@pytest.mark.parametrize(
+    "remedy",
+    ["./switch.sh 0", "echo A=1 >>environment; ./switch.sh 1", "rm stopped-1; ./switch.sh 1"],
+    ids=["rollback", "undone edit", "edited balancer"],
+)
+def test_stop_blocks_no_remedy_while_the_probe_still_fails(desk, remedy):
+    probe(desk, LOSES_PORT)
+    desk.run("./switch.sh 1", code=1)
+    probe(desk, "[ $target = 1 ] && echo 8000")
+    for command in remedy, "./switch.sh 1":
+        desk.run(command)
+        assert restarted(desk) == "123"
+
+
 def test_unused_port_does_not_hide_the_loss_of_the_other(desk):
     probe(desk, f"echo 8000; {RESTARTED} && echo 8080")
     assert "stopped at host 1" in desk.run("./switch.sh 1", code=1)
