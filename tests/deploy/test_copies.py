@@ -135,6 +135,7 @@ def test_cluster_is_restored_from_s3_after_the_loss_of_its_host(desk, tmp_path, 
         terminal.run("totora-nightly")
         follow("restic forget")
 
+        terminal.run(f"cp -r {root}/var/backups/totora volume")
         terminal.run(f"kill $!; wait; rm -r {root}")
         newest = max(re.findall(r"[^/]+\.backup", follow("restic ls")))
         fetch = re.sub(r"[^/]+Z\.backup", newest, block(PAGE, "sh", "restic dump"))
@@ -142,3 +143,16 @@ def test_cluster_is_restored_from_s3_after_the_loss_of_its_host(desk, tmp_path, 
         terminal.run(f"(set -ea; . ./restic.env; {on_host(root, fetch + restore)})")
         terminal.run(start)
         assert "Annabelle,Benedict" in terminal.run(f"{sql} 'SELECT group_concat(name) FROM guests'")
+        copy_from_kubernetes(terminal, newest)
+
+
+def copy_from_kubernetes(terminal, newest):
+    """The folder `volume` has the backups of the pod."""
+    copy = block(guide("discovery"), "sh", "restic").replace("/backups", "volume")
+    fetch = "(set -a; . ./restic.env; restic dump latest /newest.backup)"
+    terminal.run('unset ${!AWS_*} ${!RESTIC_*}; kubectl() { "${@:4}"; }')
+    terminal.run(copy)
+    for fault in f"truncate -s -1 volume/{newest}", "touch -d '31 hours ago' volume/*":
+        terminal.run(f"rm -f volume/*; {fetch} >volume/{newest}; {fault}")
+        assert terminal.attempt(copy)[0] != 0
+    terminal.run(f"{fetch} | cmp - monday.backup")
