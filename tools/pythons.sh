@@ -110,7 +110,7 @@ if is_chosen "$newest"; then
     install_newest
 fi
 
-# Many tests of the broad set wait for timeouts, so it gets as many workers as in the Makefile.
+# Many tests of the broad set wait for timeouts, so it gets more workers.
 tests=$broad workers=4 entries=300000
 [ -z "$seed" ] || tests=$smallest workers=2 entries=30000
 missing=

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import statistics
 from collections.abc import Mapping
@@ -23,6 +24,7 @@ __all__ = [
     "read",
     "updated",
     "without_removed",
+    "write",
 ]
 
 PATH: Final = Path(__file__).parents[1] / "costs.txt"
@@ -96,6 +98,16 @@ def function_of(node_id: str) -> Function:
 
 def read() -> dict[Function, Entry]:
     return parse(PATH.read_text()) if PATH.exists() else {}
+
+
+def write(costs: Costs) -> None:
+    """Replace the file in one step, so that an interruption cannot leave a part of it."""
+    new = PATH.with_suffix(".new")
+    with new.open("w") as file:
+        file.write(format_costs(costs))
+        file.flush()
+        os.fsync(file.fileno())
+    new.replace(PATH)
 
 
 def parse(text: str) -> dict[Function, Entry]:

@@ -29,31 +29,45 @@ READ_AT_START: Final = ("PYTHON", "LANG", "LC_")
 A program with another value of such a variable gets a new interpreter. The only exception is PYTHONWARNINGS=error.
 """
 
+_FIRST_ENVIRONMENT: Final = dict(os.environ)
+"""The variables before a test has changed them. The fork server outlives such a change."""
+
+START_MATTERS: Final = frozenset(("etcd", "node", "run", "serve", "--objects", "--"))
+"""The words of a command that runs a node, a user's module or another program.
+
+Forks share their hash seed, which would hide a difference between replicas. They have also imported all of totora
+before a user's module can patch anything, and they pass on the limits and signal settings of the fork server.
+"""
+
 
 class NewInterpreters:
     """Decides which programs get a new interpreter. It shows missing imports, and how a process ends.
 
-    Tests with the mark `ci` fork nothing. At LEVEL=quick, other tests fork everything. At the other levels, they fork
-    only a command of totora that an earlier test of this process has run with the same options.
+    At LEVEL=quick, tests with the mark `ci` fork nothing, and other tests fork everything. The other levels fork only
+    a command of totora that an earlier test of this process has run with the same options. A repetition within one
+    test does not count, because the fork could overtake the first start. Tests with the mark never fork a command
+    with a word of `START_MATTERS`.
     """
 
     def __init__(self) -> None:
         self._earlier: set[tuple[str, ...]] = set()
         self._current: set[tuple[str, ...]] = set()
-        self._may_fork = True
+        self._is_marked = False
 
-    def begin_test(self, *, may_fork: bool) -> None:
+    def begin_test(self, *, is_marked: bool) -> None:
         self._earlier |= self._current
-        self._may_fork = may_fork
+        self._is_marked = is_marked
 
     def is_needed(self, words: Sequence[str]) -> bool:
         if level() == "quick":
-            return not self._may_fork
-        names = tuple(word for word in words if re.fullmatch(r"[a-z._-]+", word))
-        self._current.add(names)
+            return self._is_marked
+        without_values = (word.partition("=")[0] for word in words)
+        names = tuple(word for word in without_values if re.fullmatch(r"[a-z._-]+", word))
         is_command = names[:3] == ("-m", "support.long_timeouts", "totora")
         is_command &= {"demo", "simulate"}.isdisjoint(names)  # They start processes of their own.
-        return not (self._may_fork and is_command and names in self._earlier)
+        may_fork = not self._is_marked or START_MATTERS.isdisjoint(names)
+        self._current.add(names)
+        return not (may_fork and is_command and names in self._earlier)
 
 
 NEW_INTERPRETERS: Final = NewInterpreters()
@@ -194,7 +208,7 @@ class _Process(Protocol):
 def _start(
     words: Sequence[str], env: Mapping[str, str], streams: Sequence[int], cwd: Path, is_new: bool
 ) -> _Process:
-    others = {name for name, value in env.items() if value != os.environ.get(name)}
+    others = {name for name, value in env.items() if value != _FIRST_ENVIRONMENT.get(name)}
     is_new |= any(name.startswith(READ_AT_START) for name in others - {"PYTHONWARNINGS"})
     if is_new or NEW_INTERPRETERS.is_needed(words):
         stdin, stdout, stderr = streams

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import statistics
 from collections import Counter
-from collections.abc import Generator
+from collections.abc import Generator, Iterable
 from typing import Final
 
 import pytest
@@ -21,7 +21,7 @@ COSTLY_S: Final = 2.0
 """At the quick level, the summary lists every test that uses more processor time than this."""
 
 WORKERS: Final = 4
-"""The number of workers in the Makefile. A test that only waits still occupies one of them."""
+"""The number of workers on the reference machine. A test that only waits still occupies one of them."""
 
 PROCESS_MIN_S: Final = 0.05
 """A test has started a real process if its child processes have used this much processor time."""
@@ -37,7 +37,8 @@ _START: Final = pytest.StashKey[tuple[float, float]]()
 class Reporting:
     """A pytest plugin. The workers of pytest-xdist measure. The main process collects and prints the results."""
 
-    def __init__(self, config: pytest.Config) -> None:
+    def __init__(self, config: pytest.Config, passed: Iterable[pytest.TestReport]) -> None:
+        """passed: the reports of the tests that earlier attempts of this run have completed."""
         self._config = config
         self._cases: Counter[Function] = Counter()
         self._unmarked: Counter[Function] = Counter()
@@ -46,6 +47,8 @@ class Reporting:
         self._incomplete: set[str] = set()
         self._collections_s = 0.0
         self._has_failed = False
+        for report in passed:
+            self.pytest_runtest_logreport(report)
 
     # -- in each worker
 
@@ -113,11 +116,13 @@ class Reporting:
             for test in sorted(costly, key=costly.__getitem__, reverse=True):
                 terminalreporter.write_line(f"{costly[test]:6.1f} s  {test}")
 
-    def pytest_sessionfinish(self) -> None:
+    def pytest_sessionfinish(self, exitstatus: int) -> None:
+        if exitstatus == pytest.ExitCode.INTERRUPTED:
+            return  # The entry for the cheap functions of a file would lack those that have not run.
         if self._config.getoption("record_costs") and not hasattr(self._config, "workerinput"):
             measured = self._measured()
             new = costs.updated(costs.read(), measured, is_small=level() == "quick")
-            costs.PATH.write_text(costs.format_costs(costs.without_removed(new)))
+            costs.write(costs.without_removed(new))
             self._print(f"\nrecorded the costs of {len(measured)} functions in {costs.PATH.name}")
 
     def _measured(self) -> dict[Function, Measured]:

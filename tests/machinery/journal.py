@@ -1,0 +1,110 @@
+"""The pytest plugin for `--journal`, with which a step of `tools/steps.py` leaves out the tests that have passed.
+
+pytest's `--last-failed` and `--stepwise` do not suffice. They save their state only when pytest exits, the first
+omits the tests that a run has not reached, and the second needs the tests to run one after the other.
+
+Each line of the file is a JSON object. The first has the seed and the costs, so that each attempt chooses the
+same cases. Each other one is a report of pytest. A test whose lines are lost in a crash just runs again.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Generator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+
+from tests.machinery import costs
+from tests.machinery.selection import rotation_seed
+
+__all__ = ["Journal"]
+
+_HAS_TESTS: Final = "has_tests"
+
+
+class Journal:
+    """Only the main process uses the file. A worker that replaces a crashed one would read more than the others.
+
+    seed, costs: those of the first attempt.
+    passed: in the main process, the reports of the tests that have passed in earlier attempts.
+    """
+
+    def __init__(self, config: pytest.Config, path: Path) -> None:
+        self._config = config
+        self._path = path
+        self._is_worker = hasattr(config, "workerinput")
+        self._outcome: dict[str, Any] = getattr(config, "workeroutput", {})
+        self._failed: set[str] = set()
+        self.passed: list[pytest.TestReport] = []
+        self._for_workers = config.workerinput["journal"] if self._is_worker else self._read()
+        self.seed: int = self._for_workers["seed"]
+        self.costs = costs.parse(self._for_workers["costs"])
+
+    def _read(self) -> dict[str, Any]:
+        records = []
+        for line in self._path.read_bytes().splitlines() if self._path.exists() else ():
+            with suppress(ValueError):  # A crash can leave a part of a line.
+                records.append(json.loads(line))
+        choice = next((record for record in records if "seed" in record), None)
+        if choice is None:
+            self._append(choice := {"seed": rotation_seed(), "costs": costs.format_costs(costs.read())})
+        latest: dict[str, list[pytest.TestReport]] = {}
+        for report in (pytest.TestReport(**record, keywords={}) for record in records if "nodeid" in record):
+            if report.when == "setup":
+                latest.pop(report.nodeid, None)
+            latest.setdefault(report.nodeid, []).append(report)
+            if report.failed:
+                self._failed.add(report.nodeid)
+        self.passed = [report for reports in latest.values() if _has_passed(reports) for report in reports]
+        return {**choice, "passed": {report.nodeid for report in self.passed}}
+
+    def _append(self, record: dict[str, Any]) -> None:
+        with self._path.open("a") as file:
+            file.write("\n" + json.dumps(record, default=str))  # This also ends an incomplete line.
+
+    @pytest.hookimpl(optionalhook=True)
+    def pytest_configure_node(self, node: Any) -> None:
+        node.workerinput["journal"] = self._for_workers
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> Generator[None, object, object]:
+        """Leave out the passed tests after the level has chosen, or else it would choose others in their place."""
+        self._outcome[_HAS_TESTS] = bool(items)
+        result = yield
+        passed = self._for_workers["passed"]
+        self._config.hook.pytest_deselected(items=[item for item in items if item.nodeid in passed])
+        items[:] = [item for item in items if item.nodeid not in passed]
+        return result
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        if not self._is_worker:
+            names = "nodeid", "when", "outcome", "wasxfail", "duration", "user_properties", "location"
+            record = {name: getattr(report, name) for name in names if hasattr(report, name)}
+            self._append({**record, "longrepr": report.longreprtext})
+
+    @pytest.hookimpl(optionalhook=True)
+    def pytest_testnodedown(self, node: object) -> None:
+        self._outcome.update(getattr(node, "workeroutput", {}))
+
+    def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        """It is no error if tests exist, but none of them is left for this step."""
+        if session.exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and self._outcome.get(_HAS_TESTS):
+            session.exitstatus = pytest.ExitCode.OK
+
+    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
+        if passed := self._for_workers["passed"]:
+            terminalreporter.write_line(f"{len(passed):,} tests have passed in earlier attempts")
+        if self._failed:
+            heading = f"these have failed in an earlier attempt, and {self._path} has their errors:"
+            terminalreporter.write_line("\n  ".join([heading, *sorted(self._failed)]), yellow=True, bold=True)
+
+
+def _has_passed(reports: list[pytest.TestReport]) -> bool:
+    """Return whether a test has run to its end, and has passed or failed as its mark `xfail` expects."""
+    is_complete = [report.when for report in reports] == ["setup", "call", "teardown"]
+    return is_complete and all(
+        each.passed or (each.skipped and hasattr(each, "wasxfail")) for each in reports
+    )
