@@ -552,7 +552,10 @@ def test_verify_finds_a_damaged_index(tmp_path, index):
     assert verified().exit_code == 0
 
 
-def test_export_ignores_a_file_that_was_changed_before_the_stop(tmp_path):
+def test_export_ignores_a_file_that_was_changed_before_the_stop(tmp_path, monkeypatch):
+    # If the periodic check found the change before the stop, the node would already have replaced the file.
+    monkeypatch.setattr("totora.sqlite.store.Store.tick", lambda _: None)
+
     async def scenario():
         async with Node(1, free_addresses(1), data_dir=tmp_path, machine=(machine := Recorded())):
             await machine.add("a")
