@@ -3,6 +3,7 @@
 The hosts are folders with loopback addresses, and their web servers listen on Unix sockets.
 """
 
+import re
 import sqlite3
 from contextlib import ExitStack, closing
 
@@ -23,6 +24,19 @@ def sign_up(request, name):
     User.objects.get_or_create(username=name)
     return HttpResponse(" ".join(each.username for each in User.objects.order_by("id")))
 urlpatterns.append(path("<name>", sign_up))
+"""
+
+CHECKING_OUT = """
+from django.db import connection, transaction
+def checkout(request):
+    execute = connection.cursor().execute
+    execute("CREATE TABLE IF NOT EXISTS orders (id)")
+    with transaction.atomic():
+        execute("INSERT INTO orders VALUES (1)")
+        with transaction.atomic():
+            execute("SELECT * FROM orders")
+    return HttpResponse()
+urlpatterns.append(path("checkout/", checkout))
 """
 
 RESTORE = "totora restore db.sqlite3 --objects totora.django:service --data data --id $TOTORA_ID --nodes $TOTORA_NODES --write"
@@ -66,6 +80,22 @@ def test_only_its_variable_selects_the_plain_file(project, page):
     assert "no cluster is configured" in project.run("TOTORA_NODES= python manage.py migrate", code=1)
     project.run("PLAIN_SQLITE=1 python manage.py migrate contenttypes")
     assert select(project.folder / "dev.sqlite3", "SELECT * FROM django_migrations")
+
+
+@pytest.mark.parametrize("has_moved", [False, True])
+def test_middleware_of_the_guide_counts_the_statements_of_each_request(project, page, has_moved):
+    (project.folder / "counting.py").write_text(block(guide("connections"), "py", "count_statements"))
+    with (project.folder / "shop/settings.py").open("a") as settings:
+        settings.write('MIDDLEWARE.insert(0, "counting.count_statements")\n')
+    with (project.folder / "shop/urls.py").open("a") as urls:
+        urls.write(CHECKING_OUT)
+    command = "python manage.py migrate"
+    if has_moved:
+        change_engine(project, page)
+        command = block(page, "sh", "--dev").splitlines()[0]
+    visits = "from django.test import Client" + 2 * "; Client(SERVER_NAME='localhost').get('/checkout/')"
+    printed = project.run(command.replace("migrate", f'shell -c "{visits}"'))
+    assert re.findall(r"/checkout/: (.*), \d+ ms", printed) == 2 * ["3 statements, 2 in transactions"]
 
 
 def test_project_moves_in_survives_a_host_and_leaves(project, page):
