@@ -1,6 +1,7 @@
 """Saving a state gives way to commands, unless somebody waits for it. All durations are simulated."""
 
 import asyncio
+from functools import partial
 from itertools import count
 
 import pytest
@@ -8,7 +9,7 @@ import pytest
 from tests.machinery import probe
 from tests.state.stored.ledgers import make_backup
 from totora import Client, Settings, SqliteMachine
-from totora.raft.node.health.space import Space
+from totora.raft.node.health.space import Space, SpaceSample
 from totora.sim.env.clock import MS
 from totora.sim.world import World
 from totora.sqlite import store
@@ -109,8 +110,10 @@ async def compare(world, leader, monkeypatch):
         assert await client.compare(timeout_s=60) is None
 
 
-async def fill_disk(world, leader, monkeypatch):
-    monkeypatch.setattr(Space, "lack", "has no space")
+async def fill_disk(world, leader, monkeypatch, left_bytes=0):
+    """Leave just less than `left_bytes`, besides the room for the snapshot and the log."""
+    sample = SpaceSample(free_bytes=STEP_BYTES + left_bytes - 1, needed_bytes=STEP_BYTES)
+    monkeypatch.setattr(Space, "sample", property(lambda _: sample), raising=False)
 
 
 URGENCIES = {
@@ -119,6 +122,7 @@ URGENCIES = {
     "comparison": compare,
     "next snapshot": lambda world, leader, _: leader.running.apply(bytes(STEP_BYTES)),
     "disk": fill_disk,
+    "no room for the WAL": partial(fill_disk, left_bytes=store.WAL_BYTES_MAX),
 }
 
 
