@@ -2,7 +2,8 @@
 
     python -m bench.large_site [--megabytes 100,1000] [--rows 100000]
 
-Each megabyte of the forum has 1,000 posts, 2,000 votes and 100 topics. A run needs up to 15 times that size on the disk. All
+Each megabyte of the forum has 1,000 posts, 2,000 votes and 100 topics. Its other 97 tables are empty.
+A run needs up to 15 times that size on the disk. All
 settings have their defaults. Django's jobs also run on the file. The others are compared with the quickest of three copies
 of the file with SQLite's backup. They include the start of Python, which makes their growth look smaller.
 

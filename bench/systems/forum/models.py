@@ -6,6 +6,8 @@ from __future__ import annotations
 
 from django.db import models
 
+from bench.systems.site_tables import generate_models
+
 
 class Topic(models.Model):  # type: ignore[misc]
     title = models.CharField(max_length=200, unique=True)
@@ -21,3 +23,7 @@ class Post(models.Model):  # type: ignore[misc]
 class Vote(models.Model):  # type: ignore[misc]
     post = models.ForeignKey(Post, models.CASCADE)
     voter = models.IntegerField(db_index=True)
+
+
+# With these, the site has 100 tables. They stay empty.
+generate_models(__name__, (Topic, Post, Vote), 97)
