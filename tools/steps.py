@@ -24,8 +24,15 @@ from collections.abc import Sequence
 from pathlib import Path
 
 
+def is_source(file: Path) -> bool:
+    """Exclude what changes during a run: its saved output such as `nohup.out`, an editor's files, and the costs."""
+    if len(file.parts) == 1 and file.name != "Makefile" and file.suffix not in (".md", ".py", ".toml"):
+        return False
+    return file.is_file() and not file.name.startswith(".") and file != Path("tests/costs.txt")
+
+
 def checksums() -> dict[str, int]:
-    """Return a checksum of each file of the project, except for the costs, which the run itself may write."""
+    """Return a checksum of each source file of the project."""
     try:
         git = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
         paths = [*map(Path, subprocess.check_output(git, text=True, stderr=subprocess.DEVNULL).split("\0"))]
@@ -34,8 +41,7 @@ def checksums() -> dict[str, int]:
     if Path("Makefile") not in paths:  # git does not know an unpacked source archive.
         tops = [top for top in Path().glob("[!.]*") if top.name != "build"]
         paths = [path for top in tops for path in (top, *top.rglob("*")) if "__pycache__" not in path.parts]
-    files = {path for path in paths if path.is_file()} - {Path("tests/costs.txt")}
-    return {str(file): zlib.crc32(file.read_bytes()) for file in files}
+    return {str(file): zlib.crc32(file.read_bytes()) for file in paths if is_source(file)}
 
 
 class Run:
@@ -111,7 +117,7 @@ def passes(step: str, journal: Path) -> bool:
     for number, handler in before.items():
         signal.signal(number, handler)
     if received:
-        sys.exit("error: interrupted. The same command continues this run")
+        sys.exit("error: interrupted. The same command, without CONTINUE=0, continues this run")
     return make.returncode == 0
 
 
@@ -140,7 +146,9 @@ def main(folder: Path, settings: str, steps: Sequence[str]) -> None:
     total = f"{time.monotonic() - first_s:6.0f} s  in total"
     print("\nduration of each part:", *lines, total, sep="\n", flush=True)
     if failed:
-        sys.exit(f"error: failed: {listed(failed)}. The same command repeats what has failed")
+        sys.exit(
+            f"error: failed: {listed(failed)}. The same command, without CONTINUE=0, repeats what has failed"
+        )
     run.finish()
     if run.changed:
         sys.exit(

@@ -10,6 +10,7 @@ same cases. Each other one is a report of pytest. A test whose lines are lost in
 from __future__ import annotations
 
 import json
+import uuid
 from collections.abc import Generator
 from contextlib import suppress
 from pathlib import Path
@@ -20,7 +21,10 @@ import pytest
 from tests.machinery import costs
 from tests.machinery.selection import rotation_seed
 
-__all__ = ["Journal"]
+__all__ = ["LEFT_BEHIND", "Journal"]
+
+LEFT_BEHIND: Final = "the tests left behind: "
+"""The last test of a process reports this error, but any of its tests may be the cause. So all of them run again."""
 
 _HAS_TESTS: Final = "has_tests"
 
@@ -35,6 +39,7 @@ class Journal:
     def __init__(self, config: pytest.Config, path: Path) -> None:
         self._config = config
         self._path = path
+        self._attempt = uuid.uuid4().hex[:8]
         self._is_worker = hasattr(config, "workerinput")
         self._outcome: dict[str, Any] = getattr(config, "workeroutput", {})
         self._failed: set[str] = set()
@@ -58,6 +63,8 @@ class Journal:
             latest.setdefault(report.nodeid, []).append(report)
             if report.failed:
                 self._failed.add(report.nodeid)
+            if report.when == "teardown" and LEFT_BEHIND in report.longrepr:
+                latest = {test: each for test, each in latest.items() if each[0].process != report.process}
         self.passed = [report for reports in latest.values() if _has_passed(reports) for report in reports]
         return {**choice, "passed": {report.nodeid for report in self.passed}}
 
@@ -83,7 +90,8 @@ class Journal:
         if not self._is_worker:
             names = "nodeid", "when", "outcome", "wasxfail", "duration", "user_properties", "location"
             record = {name: getattr(report, name) for name in names if hasattr(report, name)}
-            self._append({**record, "longrepr": report.longreprtext})
+            process = self._attempt + getattr(report, "worker_id", "")
+            self._append({**record, "longrepr": report.longreprtext, "process": process})
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_testnodedown(self, node: object) -> None:

@@ -17,7 +17,7 @@ from tests.machinery.programs import ROOT
 from tests.machinery.sample_project import create_project
 
 SAMPLE = """
-import os, pathlib, time, pytest
+import os, time, pytest
 
 pytestmark = pytest.mark.ci
 
@@ -138,7 +138,9 @@ def test_interrupted_run_continues_and_records_both_attempts(project, send, numb
 
 @pytest.mark.ci
 def test_only_failures_are_repeated(project):
-    project.run("RECORD=1", "WORKERS=1", faults="call teardown skip crash coverage", succeeds=False)
+    faults = "call teardown skip crash coverage"
+    output = project.run("RECORD=1", "WORKERS=1", "CONTINUE=0", faults=faults, succeeds=False)
+    assert "without CONTINUE=0" in output, "the same command would discard the results"
     output = project.run("RECORD=1", "WORKERS=1", succeeds=True)
     assert project.ran() == {"call", "teardown", "skip", "crash", "coverage"}, "new costs choose no new cases"
     assert "\n  tests/some/test_sample.py::test_call\n" in output
@@ -155,6 +157,23 @@ def test_run_does_not_succeed_with_results_of_other_files(project):
     assert project.ran() == {"call"}
     project.run(succeeds=True)
     assert project.ran() >= {"call", "hang", "coverage", "test-django", "idle"}
+
+
+@pytest.mark.ci
+def test_leak_fails_each_attempt_although_another_test_reports_it(project):
+    (project.folder / "tests/test_other.py").write_text(
+        "import tempfile\ndef test_leak(): tempfile.mkdtemp()\ndef test_last(): pass"
+    )
+    for workers in "WORKERS=1", "WORKERS=0":
+        assert "left behind: file" in project.run("ONLY=tests/test_other.py", workers, succeeds=False)
+
+
+@pytest.mark.ci
+def test_saved_output_and_files_of_an_editor_are_no_changes(project):
+    (project.folder / "tests/test_other.py").write_text(
+        "def test_other():\n for name in 'nohup.out', 'log.txt', 'src/.a.py.swp': open(name, 'w').close()"
+    )
+    project.run("ONLY=tests/test_other.py", succeeds=True)
 
 
 @pytest.mark.ci
