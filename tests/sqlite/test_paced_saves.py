@@ -1,4 +1,4 @@
-"""The rests of a save never take the WAL to a limit that it keeps without them. All durations are simulated."""
+"""With equal rows, rests never take the WAL to a limit that it keeps without them. All durations are simulated."""
 
 import asyncio
 
