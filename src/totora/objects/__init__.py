@@ -31,7 +31,7 @@ from .locks import Election, Lock, Locks
 from .mirrors import Mirror
 from .once import Once, Run
 from .queues import DeadLetter, DeadLetters, Queue, Task
-from .requests import Stream
+from .requests import Request, Stream
 
 __all__ = [
     "Barriers",
@@ -50,6 +50,7 @@ __all__ = [
     "Mirror",
     "Once",
     "Queue",
+    "Request",
     "Run",
     "Set",
     "Stream",
