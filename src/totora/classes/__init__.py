@@ -1,4 +1,4 @@
-"""Transactional and plain classes, which plug into the Raft library.
+"""Transactional and plain classes, which build on the layer of state machines.
 
 - `caller`: connects replicated objects to the node or client through which a program calls them.
 - `declaring`: the base classes of replicated objects, and what their methods use.
@@ -7,7 +7,7 @@
 - `objects`: combines replicated objects into one state machine.
 - `offline`: reads and creates the data of objects without a node.
 - `plain`: what only execution on every node needs: plain classes, and their conversion to transactional ones.
-- `plugin`: the entry points by which the Raft library reaches this package.
+- `plugin`: the entry points by which the lower layers reach this package.
 - `program`: all objects of one release together: their calls, their catalog, and the version in force.
 - `ready_made`: the state machines behind `totora.objects`.
 - `saving`: saves and restores a whole program.

@@ -1,4 +1,4 @@
-"""The entry points by which the Raft library reaches this package."""
+"""The entry points by which the lower layers reach this package."""
 
 from __future__ import annotations
 
