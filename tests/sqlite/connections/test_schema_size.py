@@ -45,6 +45,8 @@ STATEMENTS = {
     "new text": [NEW_READ],
     "wrong read": ["SELECT missing FROM items"],
     "insert": [INSERT, "INSERT INTO items DEFAULT VALUES"],
+    "ignored row": ["INSERT OR IGNORE INTO items (name) VALUES ('first')"],
+    "upsert": ["INSERT INTO items (name) VALUES ('first') ON CONFLICT DO UPDATE SET parent = NULL"],
     "update": [UPDATE, READ],
     "delete": ["DELETE FROM items WHERE id = 0"],
     "duplicate": ["INSERT INTO items (name) VALUES ('first') RETURNING id"],
