@@ -1,13 +1,12 @@
 """Four times the input needs at most about four times the work. Work is counted, so the speed of the host does not matter."""
 
-import gc
 import sqlite3
 from contextlib import closing, suppress
-from cProfile import Profile
 from random import Random
 
 import pytest
 
+from tests.sqlite.calls import calls_of
 from tests.sqlite.existing import execute, restore
 from tests.sqlite.groups import run_group
 from totora import SqliteMachine, command
@@ -40,17 +39,6 @@ class Loader(SqliteMachine):
         for statement in self.statements:
             with suppress(sqlite3.OperationalError, sqlite3.IntegrityError):
                 self.db.execute(statement)
-
-
-def calls_of(function, *arguments):
-    thresholds = gc.get_threshold()
-    gc.set_threshold(0)  # Python 3.11.2 can crash in a collection while it profiles a generator.
-    try:
-        with Profile() as profile:
-            function(*arguments)
-    finally:
-        gc.set_threshold(*thresholds)
-    return sum(each.callcount for each in profile.getstats())
 
 
 def restoring(folder, count):

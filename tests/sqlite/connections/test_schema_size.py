@@ -10,8 +10,8 @@ from itertools import count
 
 import pytest
 
+from tests.sqlite.calls import calls_of
 from tests.sqlite.connections.local.hosts import begin_request, running_host
-from tests.sqlite.test_linear_costs import calls_of
 from totora.sim import Cluster
 from totora.sim.env.clock import VirtualLoop
 from totora.sqlite import SqlDatabase
