@@ -34,6 +34,8 @@ COMPOSED = {
     "Mirror.refresh",
     "Once.run",
     "Once.wait",
+    "Request.direct",
+    "Request.wait",
 }
 """Methods that read a local copy, or consist of the measured ones."""
 
