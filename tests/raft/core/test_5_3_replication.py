@@ -217,7 +217,15 @@ def test_5_3_append_before_log_start_is_not_a_conflict() -> None:
     recovered = c.disks[1].recover()
     recovered.base_index, recovered.base_term = 2, 1
     recovered.commit_index, recovered.runs, recovered.tail = 2, [(3, 1), (4, 4)], recovered.tail[2:]
-    raft = type(c.nodes[1])(1, recovered, settings=c.settings, random=c.random, store_id=b"1" * 16, now=0)
+    raft = type(c.nodes[1])(
+        1,
+        recovered,
+        traits=c.nodes[1].state.traits,
+        settings=c.settings,
+        random=c.random,
+        store_id=b"1" * 16,
+        now=0,
+    )
     call = append((0, 0), *entries(1, 1, 1), entry(4, 5))
     effects = raft.step(ev.Received(2, call), 0)
     assert [(w.truncate_after, w.batches) for w in chosen(effects, fx.Persist)] == [(3, (entry(4, 5),))]
