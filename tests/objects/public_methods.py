@@ -53,8 +53,6 @@ QUERIES = {
 WAITING = {"Barriers.wait": ("a", 2), "Held.ended": (), "Lock.acquire": (), "Queue.take": ()}
 ITERATORS = {"Dict.items", "Etcd.items", "Set.items", "Locks.items", "Queue.items"}
 OTHERS = {
-    "Request.direct",
-    "Request.wait",
     *("Dict.watch", "Election.observe", "Etcd.listen", "Etcd.watch"),
     *("Held.check", "Held.end", "Held.lose", "Held.renewed"),
     *("Locks.election", "Locks.lock", "Locks.semaphore", "Marker.mark"),

@@ -47,6 +47,7 @@ def record(monkeypatch, kind, *names):
 
 def test_tables_list_every_public_method():
     kinds = [Etcd, Marker, *(getattr(totora.objects, name) for name in totora.objects.__all__)]
+    kinds.remove(totora.objects.Request)  # It is the type of these methods, and no object.
     methods = {
         f"{kind.__name__}.{name}"
         for kind in kinds
