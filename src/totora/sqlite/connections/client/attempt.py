@@ -307,7 +307,9 @@ class Attempt:
             _ignore_error(self._send(Step(self._id, self._token, 0, "rollback"), ANSWER_S))
 
         self._has_ended = True
-        if not self._outcome.done():
+        # If the command has ended without the write lock, it was skipped or refused. The leader then still keeps the
+        # first statements, and they count towards the limits of its queue.
+        if not self._outcome.done() or not self.had_turn:
             # RuntimeError means that the client's event loop is closed, so nothing can be sent.
             with suppress(RuntimeError):
                 self._outcome.get_loop().call_soon_threadsafe(send)
