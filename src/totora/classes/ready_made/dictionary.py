@@ -67,7 +67,7 @@ class Dictionary(Replicated):
     __totora_builtin__ = True
 
     value_form = Form(0)
-    """The encoded forms that the values can have, or 0 if they are not known."""
+    """Internal: the encoded forms that the values can have, or 0 if they are not known."""
 
     items: Buckets[Item]
     revision: int

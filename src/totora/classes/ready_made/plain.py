@@ -37,7 +37,7 @@ class Members(Replicated):
     __totora_builtin__ = True
 
     value_form = Form(0)
-    """The encoded forms that the elements can have, or 0 if they are not known."""
+    """Internal: the encoded forms that the elements can have, or 0 if they are not known."""
 
     members: dict[bytes, None]
 

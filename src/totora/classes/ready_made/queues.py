@@ -94,7 +94,7 @@ class Queue(LeaseHolder):
     __totora_builtin__ = True
 
     value_form = Form(0)
-    """The kinds of data, such as text or integers, that the encoded jobs can be, or 0 if that is not known."""
+    """Internal: the encoded forms that the jobs can have, or 0 if they are not known."""
 
     jobs: Backlog[int, Job]
     ready: Backlog[int, None]
