@@ -76,6 +76,16 @@ def test_command_for_objects_says_so(project, words):
     assert "only for replicated objects, and Total is a state machine" in line
 
 
+def test_call_says_that_a_command_without_a_result_has_taken_effect(project, tmp_path):
+    Path(tmp_path, "state.py").write_text(STATE.replace("return self.query(None)", "return 2**70"))
+    call = "call", "--timeout", "60", "--objects", "state:service"
+    with started("run", "state:service", "--id", "1", "--data", tmp_path / "data", **project):
+        line = totora(*call, "apply", '{"type": "Add", "number": 3}', **project).failed()
+        assert line.startswith("totora call: apply has taken effect, so do not repeat it: ")
+        assert "raised" not in line
+        assert totora(*call, "query", "null", **project).out == "3\n"
+
+
 def test_call_applies_and_queries_until_the_node_fails(project, tmp_path):
     def call(*words, timeout="60"):
         return totora("call", "--timeout", timeout, "--objects", "state:service", *words, **project)

@@ -6,7 +6,7 @@ import warnings
 import pytest
 
 from support.waiting import HANG_S
-from totora import Context, NotYet, RemoteError, Replicated, Service, Settings, command, query
+from totora import Context, NotYet, RemoteError, Replicated, ResultLost, Service, Settings, command, query
 
 HALF = "\ud83d"
 ESCAPED = "\\ud83d"
@@ -97,6 +97,10 @@ def test_node_continues_after_commands_queries_and_timers(running, place):
     )
     if place == "not yet":
         error_of(orders.find.using(timeout_s=0.3), place)
+    elif place == "result":  # Only a command has an effect that its error must report.
+        assert isinstance(error, ResultLost)
+        assert isinstance(error, RemoteError)
+        assert type(error_of(orders.find, place)) is RemoteError
     else:
         assert type(error_of(orders.find, place)) is type(error)
     orders.place_later.wait(place, json.dumps(HALF))

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import click
 
-from ...errors import CommandFailed, QueryFailed, RaftError, describe_error
+from ...errors import CommandFailed, QueryFailed, RaftError, ResultLost, describe_error
 from ...facade.client import Client
 from ...facade.plugin import together
 from ...facade.service.machine import ServiceMachine
@@ -86,6 +86,9 @@ def call(
         async with calling(options, client):
             try:
                 return await send(*arguments.args, **arguments.kwargs)
+            except ResultLost as error:
+                reason = error.error if isinstance(error, CommandFailed) else error
+                raise Failed(f"{method} has taken effect, so do not repeat it: {reason}") from error
             except (CommandFailed, QueryFailed) as error:
                 raise Failed(f"{method} raised {describe_error(error.error)}") from error
             except RaftError:
