@@ -20,11 +20,29 @@ from totora.version_numbers import library_of
 @pytest.mark.parametrize("seed", range(by_level(quick=1, ci=2)))
 @pytest.mark.parametrize("has_pieces", [False, True])
 def test_concurrent_transactions_have_a_serial_history_under_faults(has_pieces, seed):
-    cluster = ConnectedCluster(2 * seed + has_pieces)  # Its odd seeds use small pieces.
+    cluster = ConnectedCluster(2 + 2 * seed + has_pieces)  # Its odd seeds use small pieces.
     cluster.run()
     assert cluster.counts["committed"] > 3
     assert cluster.counts["written as a command"] > 0
     assert bool(cluster.counts["in pieces"]) == has_pieces
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("removed", [1, 3])
+def test_final_check_of_a_random_run_allows_a_late_removal(removed, monkeypatch):
+    async def remove(world):
+        await world.sleep(0.5)
+        await world.hosts[2].running.members.remove(removed)
+
+    async def remove_soon(injector):
+        injector.world.task(remove(injector.world))
+
+    monkeypatch.setattr("totora.sim.sqlite_connections.SECONDS", 0)
+    monkeypatch.setattr("totora.sim.sqlite_connections.schedule", lambda *_: [])
+    monkeypatch.setattr("totora.sim.sqlite_connections.Injector.end_all", remove_soon)
+    cluster = ConnectedCluster(0)
+    cluster.run()
+    assert [fields["node"] for _, _, event, fields in cluster.world.log if event == "removed"] == [removed]
 
 
 async def idle(world, leader, follower):
