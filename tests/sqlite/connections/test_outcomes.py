@@ -38,6 +38,7 @@ def test_final_check_of_a_random_run_allows_a_late_removal(removed, monkeypatch)
         injector.world.task(remove(injector.world))
 
     monkeypatch.setattr("totora.sim.sqlite_connections.SECONDS", 0)
+    monkeypatch.setattr(ConnectedCluster, "_work", lambda *_: asyncio.sleep(0))
     monkeypatch.setattr("totora.sim.sqlite_connections.schedule", lambda *_: [])
     monkeypatch.setattr("totora.sim.sqlite_connections.Injector.end_all", remove_soon)
     cluster = ConnectedCluster(0)
