@@ -234,6 +234,20 @@ def test_starting_the_stopped_node_first_keeps_its_state_under_load(tmp_path, mo
     assert Run(plan, 2, tmp_path, monkeypatch).totals == {TOTAL}
 
 
+class RunWithTwoReleases(Run):
+    async def _start(self, id):
+        self.site.edit(**EDITS["effect"], **(EDITS["harmless"] if id == 2 else {"more": ""}))
+        await super()._start(id)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("run", [Run, RunWithTwoReleases])
+def test_edited_replays_that_agree_take_the_only_original_state(run, seed, tmp_path, monkeypatch):
+    plan = Restart("memory", "effect", {1: "kill", 2: "kill", 3: "stop"}, (3, 1, 2), pause_s=0.1)
+    assert run(plan, seed, tmp_path, monkeypatch).totals == {TOTAL}
+
+
 def delay_checksums(monkeypatch):
     def finish_late(saver, *outcome, finish=StateSaver._finished):
         is_slow = Site.current.rate == 2 and saver._raft.role_name == "leader"
