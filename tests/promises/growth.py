@@ -10,6 +10,7 @@ import gc
 import logging
 import sqlite3
 import sys
+import weakref
 from collections import Counter, deque
 from contextlib import closing, suppress
 from functools import cache
@@ -92,6 +93,9 @@ def census(folder):
         kind = type(each)
         # Containers are counted by their owners, which gives a leak its name.
         if kind in (Counter, dict, list, tuple, deque):
+            continue
+        # A connection of sqlite3 keeps dead references to up to 200 cursors. Any in totora's containers still count.
+        if kind is weakref.ref and each() is None:
             continue
         found[f"{kind.__module__}.{kind.__qualname__}"] += 1
         name, module = (
