@@ -49,7 +49,7 @@ def test_three_node_log_is_intact(release: str, tmp_path: Path) -> None:
     data(tmp_path, release, "log-1", "log-2", "log-3")
     expected = CONTENT["log"]
     # The leaders of these releases have appended one more entry of their own.
-    if release in ("3341ce1", "677a92c", "0e73440", "024f6a9"):
+    if release in ("3341ce1", "677a92c", "0e73440", "024f6a9", "c93fa51"):
         expected = expected | {"last": [20_003, 1, "last"]}
 
     async def scenario() -> None:
