@@ -211,7 +211,8 @@ def restore(
 
     FILE may be a SQLite database, whose rows become those of the SqliteMachine in --objects. Without that option, its schema
     and rows become those of totora.sqlite.default:service. FILE is not changed. The command lists all that totora would
-    refuse, and runs the migrations. With --nodes, restore the same FILE on every member, and start them all.
+    refuse, and runs the migrations. With --nodes, restore the same FILE on every member, and start them all. If no
+    node can read its log, FILE may be machine/state.sqlite in a copy of a data directory. It may lack the last writes.
 
     FILE may also come from etcdctl snapshot save, with etcd 3.4 to 3.6. Keys, revisions, history, leases, users and roles are
     kept. With --nodes or --initial-cluster, restore the same FILE on every member, and start them all without --join. Without

@@ -7,6 +7,7 @@ If the application owns the schema, the file's definitions get the same checks, 
 - `adopting`: the steps from the file to an open machine.
 - `later_failures`: finds the definitions that are accepted, but fail when a command uses them.
 - `losses`: finds what a file has besides its definitions and rows, if the cluster behaves differently without it.
+- `node_file`: recognizes the database of a node, from which a cluster can start if the log is lost.
 - `report`: what the checks have found.
 - `rows`: copies the rows, and finds those that are refused.
 - `schemas`: reads the definitions of the file and of `tables`, and compares them.
