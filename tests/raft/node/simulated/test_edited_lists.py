@@ -151,3 +151,31 @@ def test_cluster_begins_without_a_minority(settings, minority):
         assert logged(world, "not_founding") == logged(world, "listed_not_members") == []
 
     World(1, settings=settings).run(scenario)
+
+
+@pytest.mark.parametrize(
+    ("id", "listed", "joins", "is_voter", "others"),
+    [
+        (1, [1], False, True, [2]),
+        (2, [2], False, True, [1]),
+        (2, [2], False, False, [1]),
+        (1, [1, 2], False, True, None),
+        (1, [1], True, True, None),
+        (1, [1], False, False, None),
+    ],
+    ids=["founder", "added voter", "learner", "whole list", "join", "only voter"],
+)
+def test_node_that_would_found_a_second_cluster_warns_and_serves(id, listed, joins, is_voter, others):
+    async def scenario(world):
+        first = await start(world, 1, [1])
+        world.hosts[2].joins = True
+        await start(world, 2, [2])
+        await first.members.add(2, world.addresses[2], voter=is_voter)
+        await world.hosts[2].running.propose("before", timeout_s=30)
+        await world.hosts[id].stop()
+        world.hosts[id].joins = joins
+        await (await start(world, id, listed)).propose("after", timeout_s=30)
+        warnings = [(each["node"], each["voters"]) for each in logged(world, "lists_only_itself")]
+        assert warnings == ([(id, others)] if others else [])
+
+    World(1).run(scenario)
