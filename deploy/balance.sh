@@ -18,7 +18,7 @@ awk 1 "$2" "$3" | ssh "$balancer" "umask 077; mkdir -p /etc/haproxy/new; cat >/e
 } | ssh "$balancer" "set -e; cd /etc/haproxy/new
     cat >haproxy.cfg
     haproxy -c -f /etc/haproxy/new/haproxy.cfg
-    mv haproxy.cfg site.pem ..; sync
+    sync haproxy.cfg site.pem; mv haproxy.cfg site.pem ..; sync
     systemctl reload-or-restart haproxy"
 grep -qsxF -- "$1" balancers || echo "$1" >>balancers
 for id in $IDS; do is_skipped "$id" || check_from_balancers "$id"; done

@@ -51,7 +51,7 @@ if [ -z "$origin" ]; then
 fi
 
 for id in $IDS; do copy_release "$origin" "$id" "$release"; done
-for id in $fresh; do on "$id" "ln -sfT $folder /srv/shop"; done
+for id in $fresh; do on "$id" "ln -sfT $folder /srv/shop; sync /srv"; done
 echo "All hosts${SKIP:+ except$SKIP} have release $release."
 # This check comes last, because a new host needs the release as it is.
 [ -z "$project" ] || [ "$(on "$origin" "cat $folder/.checksum")" = "$checksum" ] ||

@@ -13,6 +13,24 @@ done
 
 add_packages() { dpkg -s "$@" >/dev/null 2>&1 || { apt-get -qq update; apt-get -qq install --no-install-recommends "$@"; }; }
 
+# put FOLDER OPTIONS FILE...: installs the files with these options of install, and leaves unchanged ones alone.
+# Each is synced before it gets its name, because a power cut could otherwise leave it empty.
+put() {
+    folder=$1 options=$2
+    shift 2
+    for file; do
+        # systemd, cron and the shell's profile ignore a file whose name begins with a dot.
+        target=$folder/${file##*/} new=$folder/.${file##*/}.new
+        install $options "$file" "$new"
+        if cmp -s "$new" "$target" && [ "$(stat -c %a:%u:%g "$new")" = "$(stat -c %a:%u:%g "$target")" ]; then
+            rm "$new"
+        else
+            sync "$new"
+            mv -fT "$new" "$target"
+        fi
+    done
+}
+
 add_packages ca-certificates python3-venv curl sqlite3
 id totora >/dev/null 2>&1 || useradd --system --home-dir /var/lib/totora totora
 install -d -o totora -g totora -m 750 /var/lib/totora
@@ -29,23 +47,23 @@ TOTORA_TLS_KEY=/etc/totora/node-$id.key
 END
 # Root loads these variables, so the service must not be able to change them.
 install -d -g totora -m 750 /etc/totora
-install -C -g totora -m 640 environment certs/* /etc/totora
+put /etc/totora '-g totora -m 640' environment certs/*
 if [ -e restic.env ]; then
     # Its keys can delete all copies of the backups, so the service must not read them.
-    install -C -m 600 restic.env /etc/totora
+    put /etc/totora '-m 600' restic.env
     add_packages restic
 fi
 
-install -C -D -m 644 host/waiting.sh /usr/local/lib/totora/waiting.sh
-install -C -m 755 host/as-service host/restart-web host/restart-server host/totora-backup host/totora-copy-backups host/totora-nightly /usr/local/sbin
-install -C -m 644 host/totora.sh /etc/profile.d
-install -C -m 644 web.service host/*.service host/*.timer /etc/systemd/system
+put /usr/local/lib/totora '-D -m 644' host/waiting.sh
+put /usr/local/sbin '-m 755' host/as-service host/restart-web host/restart-server host/totora-backup host/totora-copy-backups host/totora-nightly
+put /etc/profile.d '-m 644' host/totora.sh
+put /etc/systemd/system '-m 644' web.service host/*.service host/*.timer
 mkdir -p /etc/cron.d
 # The scripts do not send a crontab with a wrong line.
 if [ -e crontab ]; then
     # cron ignores a file whose last line is incomplete, and its own PATH lacks as-service.
-    { echo PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/bin; cat crontab; echo; } >jobs
-    install -C -m 600 jobs /etc/cron.d/totora-jobs
+    { echo PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/bin; cat crontab; echo; } >totora-jobs
+    put /etc/cron.d '-m 600' totora-jobs
 fi
 # cron compares the time of that folder in whole seconds, so it could miss a file that came just after its installation.
 [ ! -s crontab ] || add_packages cron

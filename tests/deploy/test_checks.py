@@ -26,7 +26,7 @@ def run_nightly_unit(folder, programs, nodes=""):
         return text.replace("/opt/totora/bin", str(programs))
 
     (folder / "environment").write_text(f"TOTORA_ID=3\nTOTORA_NODES={nodes}\n")
-    installed = re.search(r"755 (.*) /usr/local/sbin", (DEPLOY / "host/install.sh").read_text())[1]
+    installed = re.search(r"/usr/local/sbin '-m 755' (.*)", (DEPLOY / "host/install.sh").read_text())[1]
     for script in map(DEPLOY.joinpath, installed.split()):
         (folder / script.name).write_text(here(script.read_text()))
         (folder / script.name).chmod(0o755)

@@ -11,6 +11,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
+from tests.deploy.folder_host import configure, on_host
 from tests.deploy.page import FOR_DJANGO
 from tests.machinery.hosts import done
 from tests.machinery.pages import ROOT, Terminal, block, guide
@@ -22,28 +23,6 @@ PAGE = guide("backup")
 SETTINGS = block(PAGE, "ini", "RESTIC_REPOSITORY")
 PROGRAMS = ROOT / "build/s3/bin"
 MARKS = [] if PROGRAMS.exists() else [pytest.mark.lacks("restic and S3, which `tools/setup.sh s3` installs")]
-
-STAND_INS = r"""
-id() { :; }
-sync() { :; }
-systemctl() { :; }
-dpkg() { echo "$@" >>"$PACKAGES"; }
-install() { command install $(echo "$@" | sed 's/-[og] totora//g'); }
-"""
-"""They keep `install.sh` from changing the users, units and packages of this machine."""
-
-
-def on_host(root, text):
-    return re.sub(r"(?<![\w/])(?=/(?:etc|opt|srv|var|usr/local)/)", str(root), text)
-
-
-def configure(desk, root):
-    """Set up host 1 in this folder, as `switch.sh` does."""
-    for name in "etc/profile.d", "etc/systemd/system", "usr/local/sbin", "opt", "srv/shop":
-        (root / name).mkdir(parents=True)
-    for script in (desk.folder / "host").iterdir():
-        script.write_text(STAND_INS * (script.name == "install.sh") + on_host(root, script.read_text()))
-    desk.run(f'export PACKAGES={root}/packages; . ./common.sh; on() {{ sh -ec "$2"; }}; configure 1')
 
 
 @pytest.mark.parametrize(("is_wanted", "code"), [(False, 0), (True, 0), (True, 3)])
@@ -65,6 +44,41 @@ def test_host_with_the_file_copies_each_night_and_fails_with_restic(desk, tmp_pa
     printed = desk.run(f"PATH={programs}:$PATH ../usr/local/sbin/totora-nightly", code=min(code, 1))
     assert ("RESTIC_PASSWORD=your-password" in printed) == is_wanted
     assert "of-the-application" not in printed
+
+
+EXPANDED = [
+    *("k7$Vq2", '"k7$Vq2"', "$Vq2", "k7$9Vq2", "k7$$Vq2", "k7$#Vq2", "k7$@Vq2", "k7${Vq2}", "${k7}Vq2"),
+    *("'k7'$Vq2", '"k 7$Vq2"', "\"k'7$Vq2'\"", '"k(7"$Vq2', r"k\$7$Vq2", r"k7\\$Vq2", r"k7\Vq2"),
+    *("k7`:`Vq2", "k7$(:)Vq2", "~/Vq2"),
+]
+INTENDED = [
+    *("'k7$Vq2'", r"k7\$Vq2", r'"k7\$Vq2"', r'"k7\Vq2"', r"'it'\''s$a'", '"two words"', "a!b^c#d~/"),
+    *("k7$", '"k7$"', "k7$%", "a # not $b", "'a' B=$HOME", "a;B=$HOME", "a\n# RESTIC_PASSWORD=k7$Vq2"),
+    *("$(cat password)", '"$(cat "$HOME/password")" # a', "`cat password`", '"${SECRET}"'),
+]
+
+
+def test_password_that_the_shell_changes_gets_only_a_warning(desk):
+    def warns(value, start=""):
+        desk.write("restic.env", f"{start}RESTIC_PASSWORD={value}\n")
+        printed = desk.run("set -euo pipefail; . ./common.sh")
+        assert "Vq2" not in printed
+        return "restic.env" in printed
+
+    assert list(filter(warns, EXPANDED + INTENDED)) == EXPANDED
+    assert warns("k7$Vq2", "export ")
+    assert warns("k7$Vq2", "A=1 ")
+
+
+@pytest.mark.parametrize("programs", [pytest.param(PROGRAMS, marks=MARKS, id="restic")])
+def test_advice_for_a_shortened_password_keeps_the_copies_readable(desk, programs):
+    path = f"export PATH={programs}:$PATH RESTIC_CACHE_DIR=cache"
+    desk.write("restic.env", "RESTIC_REPOSITORY=copies\nRESTIC_PASSWORD=k7$Vq2\n")
+    desk.run(f"{path}; {block(PAGE, 'sh', 'restic init')}")
+    (advice,) = re.findall("'(.*)'", desk.run(". ./common.sh"))
+    desk.run(f"{path}; echo 'k7$Vq2' | {advice}")
+    desk.write("restic.env", "RESTIC_REPOSITORY=copies\nRESTIC_PASSWORD='k7$Vq2'\n")
+    desk.run(f"{path}; set -a; . ./restic.env; restic snapshots")
 
 
 @contextmanager
