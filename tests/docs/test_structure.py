@@ -32,7 +32,7 @@ def test_readme_is_a_short_front_page():
 
 
 def test_published_addresses_still_exist():
-    """Each line of the file has a page of 0.11.0 or 0.12.0. The first pages, guide and reference also list anchors."""
+    """Each line of the file has a page of 0.11.0 to 0.13.0. The first pages, guide and reference also list anchors."""
     missing = []
     for line in Path(__file__).with_name("addresses.txt").read_text().splitlines():
         page, *published = line.split()
