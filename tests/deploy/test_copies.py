@@ -153,7 +153,9 @@ def test_cluster_is_restored_from_s3_after_the_loss_of_its_host(desk, tmp_path, 
         terminal.run(f"kill $!; wait; rm -r {root}")
         newest = max(re.findall(r"[^/]+\.backup", follow("restic ls")))
         fetch = re.sub(r"[^/]+Z\.backup", newest, block(PAGE, "sh", "restic dump"))
-        restore = block(PAGE, "sh", "totora restore").partition("chown")[0].replace("10.0.0.1:7000", address)
+        restore = (
+            block(PAGE, "sh", "totora restore monday").partition("chown")[0].replace("10.0.0.1:7000", address)
+        )
         terminal.run(f"(set -ea; . ./restic.env; {on_host(root, fetch + restore)})")
         terminal.run(start)
         assert "Annabelle,Benedict" in terminal.run(f"{sql} 'SELECT group_concat(name) FROM guests'")

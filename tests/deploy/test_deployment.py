@@ -274,7 +274,7 @@ def test_documented_restore_and_recovery(hosts: dict[int, Host]) -> None:
     )
     for id in 2, 3:
         hosts[id].stop()
-    hosts[1].run(block(BACKUP, "sh", "totora restore"))
+    hosts[1].run(block(BACKUP, "sh", "totora restore monday"))
     add_others(1)
     assert hosts[3].visit() == 2, "the visit after the backup is lost"
 
