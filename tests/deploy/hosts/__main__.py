@@ -220,7 +220,7 @@ def restore_across_a_migration(reader, load):
         follow(id, "before-restore")
     on(1, "ln -sfT /srv/releases/1 /srv/shop")  # As after a deploy that has skipped it.
     reader.type(block(guide("backup"), "sh", "upload.sh").strip())
-    follow(1, "totora restore")
+    follow(1, "totora restore monday")
     for id in 2, 3:
         follow(id, "members add")
     assert load.get("/static/3")
