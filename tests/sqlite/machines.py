@@ -3,12 +3,21 @@
 from __future__ import annotations
 
 import sqlite3
+import subprocess
+import sys
+from contextlib import contextmanager
 
 from totora import SqliteMachine
 
 TABLES = "CREATE TABLE items (id INTEGER PRIMARY KEY, name UNIQUE)"
 UP_TO = "WITH RECURSIVE up(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM up LIMIT {})"
 ENDLESS = f"{UP_TO.format(-1)} SELECT count(*) FROM up"
+READER = """
+import sqlite3, sys
+db = sqlite3.connect(sys.argv[1] + "?mode=ro", uri=True)
+print(db.execute("SELECT count(*) FROM items").fetchall(), flush=True)
+sys.stdin.read()
+"""
 
 
 class Anything(SqliteMachine):
@@ -61,3 +70,12 @@ def error_of(name):
     error.sqlite_errorname = f"SQLITE_{name}"
     error.sqlite_errorcode = getattr(sqlite3, error.sqlite_errorname)
     return error
+
+
+@contextmanager
+def idle_reader(file):
+    """Keeps the file open in another process, so that the index of the WAL outlives the node."""
+    command = [sys.executable, "-Sc", READER, file.as_uri()]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as reader:
+        assert reader.stdout.readline()
+        yield

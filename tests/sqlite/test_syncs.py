@@ -3,13 +3,11 @@
 import errno
 import os
 import sqlite3
-import subprocess
-import sys
-from contextlib import closing, contextmanager, nullcontext
+from contextlib import closing, nullcontext
 
 import pytest
 
-from tests.sqlite.machines import add, error_of, machine_with, names, run_all
+from tests.sqlite.machines import add, error_of, idle_reader, machine_with, names, run_all
 from totora.errors import LocalFailure, StorageError
 from totora.rules import RULES
 from totora.sqlite.disk import copier
@@ -18,12 +16,6 @@ from totora.sqlite.disk.flushing import Flushing
 from totora.sqlite.saving import snapshots
 
 NORMAL, FULL = 1, 2
-READER = """
-import sqlite3, sys
-db = sqlite3.connect(sys.argv[1] + "?mode=ro", uri=True)
-print(db.execute("SELECT count(*) FROM items").fetchall(), flush=True)
-sys.stdin.read()
-"""
 
 
 def settings_of(connection, *pragmas):
@@ -49,15 +41,6 @@ def test_sqlite_syncs_the_file_that_it_builds_from_a_snapshot(start, monkeypatch
     monkeypatch.setattr(snapshots, "build", noting)
     start(name="b").restore(iter(list(start().snapshot())))
     assert found == [FULL, 1]
-
-
-@contextmanager
-def idle_reader(file):
-    """Keeps the file open in another process, so that the index of the WAL outlives the node."""
-    command = [sys.executable, "-Sc", READER, file.as_uri()]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as reader:
-        assert reader.stdout.readline()
-        yield
 
 
 def failing_sync(_):
