@@ -4,6 +4,7 @@
 #   both     IPv4 and IPv6 work
 #   only6    there is no IPv4 address
 #   no6      IPv6 is disabled
+#   nofrag   packets have at most 1,280 bytes, and IPv4 fragments are dropped
 #   macos    like `both`, in an imitation of macOS
 set -eu
 
@@ -46,6 +47,12 @@ case ${1-} in
 both) ;;
 only6) ip address del 127.0.0.1/8 dev lo ;;
 no6) echo 1 >/proc/sys/net/ipv6/conf/all/disable_ipv6 ;;
+nofrag)
+    ip link set lo mtu 1280
+    # Without memory to reassemble them, the kernel drops all fragments.
+    echo 0 >/proc/sys/net/ipv4/ipfrag_low_thresh
+    echo 0 >/proc/sys/net/ipv4/ipfrag_high_thresh
+    ;;
 macos)
     # A Mac has no 127.0.0.2.
     ip address del 127.0.0.1/8 dev lo
@@ -58,7 +65,7 @@ macos)
     export PYTHONPATH
     ;;
 *)
-    sed -n '2,7s/^# //p' "$0" >&2
+    sed -n '2,8s/^# //p' "$0" >&2
     exit 2
     ;;
 esac

@@ -15,11 +15,11 @@ from pathlib import Path
 
 import msgspec
 
-from support.long_timeouts import extend_for_nodes
+from support.long_timeouts import TIMEOUTS, extend_for_nodes
 from support.processes import Processes
 from support.settling import make_leader, settled
 from support.waiting import HANG_S, run
-from totora import Client, Node, command
+from totora import Client, Node, Settings, command
 from totora.sqlite import SqlDatabase
 
 PASSED = "the scenario has passed"
@@ -35,6 +35,7 @@ class Plan(msgspec.Struct):
     host: str
     folder: str
     pythons: dict[int, list[str]]
+    transport: str
 
 
 class Names:
@@ -81,10 +82,11 @@ def clusters(plan, places):
 
 async def serve(plan, id):
     logging.basicConfig(level=logging.INFO)
+    settings = Settings(**TIMEOUTS, transport=plan.transport)
     async with AsyncExitStack() as stack:
         for number, arguments in enumerate(clusters(plan, Places())):
             directory = Path(plan.folder, f"data-{id}-{number}")
-            await stack.enter_async_context(Node(id, data_dir=directory, **arguments))
+            await stack.enter_async_context(Node(id, data_dir=directory, settings=settings, **arguments))
         await asyncio.Event().wait()
 
 
@@ -135,7 +137,7 @@ async def drive(plan):
         await write(1, "Köln", LATITUDE)
         await check()
         hosts.kill(1)
-        await write(2, "東京", "35.5")
+        await write(2, "東京" * 1_000, "35.5")  # It needs several packets, also when host 1 catches up.
         start(1)
         await check()
 

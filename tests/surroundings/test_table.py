@@ -55,12 +55,14 @@ class Row(NamedTuple):
     client: Sequence[str] = ()
     third_python: Sequence[str] = ()
     tools: str = ""
+    transport: str = "tcp"
 
 
 IN_EVERY_CI = {
     "both families": Row(host="localhost"),
     "only IPv6": Row("only6", host="localhost"),
     "IPv6 disabled": Row("no6", host="localhost"),
+    "UDP without fragments": Row("nofrag", transport="udp"),
     "no root, a link with spaces, LANG=C": Row(under=(*NO_ROOT, *ASCII), folder=LINK),
     "imitated macOS": Row("macos", host="localhost"),
     "imitated agent": Row(under=("env", f"PYTHONPATH={HERE}/agent:{SOURCES}")),
@@ -108,7 +110,7 @@ def check(row, folder):
     (folder / "a volume").mkdir()
     (folder / LINK).symlink_to("a volume")
     pythons = {1: [row.python], 2: [row.python], 3: list(row.third_python or [row.python])}
-    plan = msgspec.json.encode(Plan(row.host, str(folder / row.folder), pythons)).decode()
+    plan = msgspec.json.encode(Plan(row.host, str(folder / row.folder), pythons, row.transport)).decode()
     client = row.client or (row.python, "-m", "tests.surroundings.scenario")
 
     def logs():

@@ -1,8 +1,9 @@
 """`VirtualNetwork`: a simulated network with hosts, links, streams and datagrams.
 
 Streams behave like TCP. They lose no data and keep its order, so lost packets only cause delays. If a link is cut, its streams
-wait, and both ends lose them after about ten seconds. Datagrams can be lost, duplicated and reordered. A link that is held
-delivers nothing until it is released, and then all data, regardless of its age.
+wait, and both ends lose them after about ten seconds. Datagrams can be lost, duplicated and reordered. A large one travels as
+several packets, and is lost with any of them. A link that is held delivers nothing until it is released, and then all data,
+regardless of its age.
 """
 
 from __future__ import annotations
@@ -39,6 +40,12 @@ RETRANSMIT_NS: Final = 200_000_000
 SEGMENT_BYTES: Final = 16 << 10
 """The size of the parts in which data arrives over a link with limited speed."""
 
+PACKET_BYTES: Final = 1_232
+"""The part of a datagram that one packet carries, as on a path with the smallest MTU of IPv6."""
+
+QUEUE_NS: Final = 100_000_000
+"""How long a packet of a datagram may wait for a link with limited speed. The link drops those that would wait longer."""
+
 _END: Final = object()
 _RESET: Final = object()
 
@@ -53,10 +60,12 @@ class Link:
     delay_ns: the minimum and maximum delay of a packet.
     loss: the share of packets that are lost. For streams, a lost packet only means a delay.
     doubled: the share of datagrams that are duplicated.
-    bytes_per_s: the speed limit for each stream. None: no limit.
+    bytes_per_s: the speed limit for each stream, and for all datagrams together. None: no limit.
     mtu_bytes: larger datagrams are lost, and a stream stalls at a larger write until it times out. None: no limit.
     cut: whether nothing passes.
     held: whether all data waits until the link is released. Datagrams wait in `waiting`.
+    drops_fragments: whether datagrams of several packets are lost, as behind many firewalls. Streams are not affected.
+    busy_until_ns: when a link with limited speed has sent the datagrams in its queue.
     """
 
     delay_ns: tuple[int, int] = (50_000, 250_000)
@@ -68,6 +77,8 @@ class Link:
     held: bool = False
     waiting: list[tuple[Address, Address, bytes]] = field(default_factory=list)
     mtu_bytes: int | None = None
+    drops_fragments: bool = False
+    busy_until_ns: int = 0
 
 
 class _End:
@@ -366,6 +377,7 @@ class VirtualNetwork:
         link, default = self.link(source, target), self._defaults.get((source, target), Link())
         link.delay_ns, link.bytes_per_s = default.delay_ns, default.bytes_per_s
         link.loss, link.doubled, link.mtu_bytes = default.loss, default.doubled, default.mtu_bytes
+        link.drops_fragments = default.drops_fragments
 
     def cut(self, source: str, target: str) -> None:
         """Let nothing pass from `source` to `target` until `heal`."""
@@ -537,11 +549,23 @@ class VirtualNetwork:
         link = self.link(sender.port.host, to[0])
         if link.mtu_bytes is not None and len(data) > link.mtu_bytes:
             return
+        if link.drops_fragments and len(data) > PACKET_BYTES:
+            return
         for _ in range(2 if link.doubled and self.random.random() < link.doubled else 1):
-            if link.cut or (link.loss and self.random.random() < link.loss):
-                continue
-            when_ns = self.loop.now_ns + self.delay_ns(link)
-            self.loop.call_at_ns(when_ns, lambda: self._datagram_arrives(sender.address, to, data))
+            if not link.cut and self._send_packets(link, len(data)):
+                when_ns = max(self.loop.now_ns, link.busy_until_ns) + self.delay_ns(link)
+                self.loop.call_at_ns(when_ns, lambda: self._datagram_arrives(sender.address, to, data))
+
+    def _send_packets(self, link: Link, size_bytes: int) -> bool:
+        """Send the packets of a datagram, and return whether all arrive. Those of a lost datagram occupy the link too."""
+        now = self.loop.now_ns
+        sizes = [min(PACKET_BYTES, size_bytes - start) for start in range(0, size_bytes, PACKET_BYTES)]
+        if link.bytes_per_s is not None:
+            for size in sizes:
+                if link.busy_until_ns > now + QUEUE_NS:
+                    return False
+                link.busy_until_ns = max(now, link.busy_until_ns) + size * 1_000_000_000 // link.bytes_per_s
+        return not link.loss or all(self.random.random() >= link.loss for _ in sizes)
 
     def _datagram_arrives(self, source: Address, to: Address, data: bytes) -> None:
         link = self.link(source[0], to[0])

@@ -1,10 +1,11 @@
-"""A follower catches up over UDP, although the queue of its link is shorter than the largest datagram."""
+"""A follower catches up without TCP, although the queue of its link is shorter than the largest datagram."""
 
 import asyncio
 import random
 
 import pytest
 
+from tests.raft.node.simulated.networks import Blobs, block_tcp, record_datagrams
 from totora import Client, Settings
 from totora.sim.world import SEGMENT_BYTES, World
 
@@ -12,23 +13,6 @@ BYTE_NS = 800
 """10 Mbit/s."""
 
 QUEUE_NS = 20_000_000
-
-
-class Blobs:
-    def __init__(self):
-        self.data = b""
-
-    def apply(self, command: bytes) -> None:
-        self.data += command
-
-    def query(self, query: None) -> int:
-        return len(self.data)
-
-    def snapshot(self):
-        return [self.data]
-
-    def restore(self, parts):
-        self.data = b"".join(parts)
 
 
 def slow_down(world, host):
@@ -77,23 +61,14 @@ async def leave_behind(world, source):
 
 async def catch_up(world, follower, source):
     await follower.start()
-    await world.until(lambda: len(follower.machine.data) == 200_000, within_s=10)
+    await world.until(lambda: sum(map(len, follower.machine.parts)) == 200_000, within_s=10)
     assert any(event == "snapshot_installed" for _, _, event, _ in world.log) == (source == "snapshot")
 
 
-def record_sizes(world):
-    send, sizes = world.network.send_datagram, []
-
-    def record(sender, to, data):
-        sizes.append(len(data))
-        send(sender, to, data)
-
-    world.network.send_datagram = record
-    return sizes
-
-
 def run(scenario):
-    World(1, settings=Settings(transport="udp", segment_bytes=SEGMENT_BYTES), machine=Blobs).run(scenario)
+    world = World(1, settings=Settings(transport="udp", segment_bytes=SEGMENT_BYTES), machine=Blobs)
+    block_tcp(world)
+    world.run(scenario)
 
 
 @pytest.mark.parametrize("source", ["node", "client", "single entries", "snapshot"])
@@ -110,9 +85,9 @@ def test_follower_catches_up_on_a_slow_link(source):
 def test_datagrams_are_large_on_a_good_link(source):
     async def scenario(world):
         follower = await leave_behind(world, source)
-        sizes = record_sizes(world)
+        datagrams = record_datagrams(world)
         await catch_up(world, follower, source)
-        assert sum(size for size in sizes if size > 32_000) > 200_000
+        assert sum(size for size in map(len, datagrams) if size > 32_000) > 200_000
 
     run(scenario)
 
@@ -123,8 +98,8 @@ def test_batches_of_the_leader_share_a_datagram():
         node = (await world.elected()).running
         await node.propose(b"")
         await world.sleep(1)
-        sizes = record_sizes(world)
+        datagrams = record_datagrams(world)
         await asyncio.gather(*(node.propose(bytes(1_000)) for _ in range(30)))
-        assert max(sizes) > 30_000
+        assert max(map(len, datagrams)) > 30_000
 
     run(scenario)
