@@ -86,10 +86,12 @@ class PeerLinks(Protocol):
 
     holding: whether the node will call `flush`. Otherwise messages are sent in the next iteration of the event loop.
     unflushed: the streams with messages that wait for `flush`.
+    are_proposals_bulk: whether proposals take the bulk stream, so that a backlog of them delays no answer to a heartbeat.
     """
 
     counters: Counters
     holding: bool
+    are_proposals_bulk: bool
     unflushed: list[StreamEnd]
 
     async def start(self, bind: Address) -> Address: ...

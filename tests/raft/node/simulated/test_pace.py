@@ -1,0 +1,71 @@
+"""The requests of a channel wait for each other as long as the cluster answers, and no longer."""
+
+import asyncio
+
+import pytest
+
+from tests.machinery import probe
+from tests.raft.node.simulated.networks import NETWORKS, Writer, impair, run, started
+from totora import LogMismatch, RaftError
+from totora.sim.env.clock import S
+
+
+def paced(host):
+    probe.runtime(host.running).pace_proposals()
+    return host.running
+
+
+@pytest.mark.parametrize("running", [2, 3])
+@pytest.mark.parametrize("bytes_per_s", [60_000, 300_000])
+@pytest.mark.parametrize("at", [0, 1], ids=["leader", "follower"])
+@pytest.mark.parametrize("size_bytes", [1_000, 44_000])
+@pytest.mark.parametrize("transport", ["tcp", "udp"])
+def test_backlog_of_several_timeouts_is_committed_in_order(transport, size_bytes, at, bytes_per_s, running):
+    async def scenario(world):
+        hosts = await started(world)
+        for host in hosts[running:]:
+            await host.stop()
+        impair(world, bytes_per_s=bytes_per_s)
+        writer = Writer(world, paced(hosts[at]), size_bytes)
+        await writer.write(16 * bytes_per_s // size_bytes)
+        assert writer.seconds[0] > 15
+        assert [entry.value async for entry in writer.caller.entries()] == [b"first", *writer.written]
+
+    run(scenario, transport, segment_bytes=1 << 20)
+
+
+def test_window_grows_on_a_distant_link():
+    async def scenario(world):
+        impair(world, **NETWORKS["distant"])
+        leader, *_ = await started(world)
+        writer = Writer(world, paced(leader), 50_000)
+        await writer.write(200)
+        assert writer.seconds[0] < 1
+
+    run(scenario, "tcp", segment_bytes=1 << 20)
+
+
+def test_conditions_that_each_need_a_round_trip_are_all_answered():
+    async def scenario(world):
+        impair(world, **NETWORKS["distant"])
+        node = paced((await started(world))[1])
+        calls = [node.append([b""], prev_log_index=0, prev_log_term=0) for _ in range(80)]
+        assert set(map(type, await asyncio.gather(*calls, return_exceptions=True))) == {LogMismatch}
+
+    run(scenario, "tcp")
+
+
+@pytest.mark.parametrize("lost_after_s", [0, 7])
+@pytest.mark.parametrize("transport", ["tcp", "udp"])
+def test_whole_backlog_fails_within_a_timeout_after_the_quorum_is_lost(transport, lost_after_s):
+    async def scenario(world):
+        leader, *_ = await started(world)
+        impair(world, bytes_per_s=100_000)
+        calls = asyncio.gather(*map(paced(leader).propose, [bytes(10_000)] * 300), return_exceptions=True)
+        await world.sleep(lost_after_s)
+        world.isolate(leader.id)
+        lost_ns = world.loop.now_ns
+        assert isinstance((await calls)[-1], RaftError)
+        assert 3 * S < world.loop.now_ns - lost_ns < 5.01 * S
+
+    run(scenario, transport)
