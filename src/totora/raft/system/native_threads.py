@@ -9,6 +9,7 @@ import atexit
 import queue
 import sys
 import threading
+import weakref
 from _thread import RLock
 from collections.abc import Callable
 from contextlib import closing
@@ -23,6 +24,9 @@ system has given the signal to another thread, such as that of a client."""
 
 HUB_WAIT_S: Final = 2.0
 """How long the exit waits for a thread that destroys its hub of gevent. After a fork, that thread may not exist."""
+
+START_CHECK_S: Final = 0.05
+"""How often a thread that waits for the start of another checks whether that has died."""
 
 _local: Final = threading.local()
 _ending: Final[set[threading.Lock]] = set()
@@ -129,15 +133,41 @@ class _WhenSuspending:
         return sys._getframe(1).f_code.co_name.startswith("suspend_all_")
 
 
+class _Started(threading.Event):
+    """Replaces the event for which `Thread.start` waits, and raises RuntimeError if the new thread has died.
+
+    A thread that gets no memory for its first frame never sets that event. A timeout could not tell this from a slow
+    host. But the interpreter releases a thread's function when the thread ends, which a weak reference shows.
+    """
+
+    thread: threading.Thread
+
+    def wait(self, timeout: float | None = None) -> bool:
+        thread = vars(self).pop("thread")  # A cycle would keep the thread's object after its end.
+        function = weakref.ref(vars(thread).pop("_bootstrap"))
+        while not super().wait(START_CHECK_S):
+            if function() is None and not self.is_set():
+                vars(threading)["_limbo"].pop(thread, None)  # `threading.enumerate` would list it for ever.
+                raise RuntimeError("can't start new thread: it has died, probably for lack of memory")
+        return True
+
+
 def new_thread(run: Callable[[], None], name: str) -> threading.Thread:
     """Create a daemon thread that keeps running while debugpy or PyCharm has stopped another thread, as it would with
     pdb.
 
     A query that the developer makes at the breakpoint needs this thread.
+
+    Its `start` raises RuntimeError if the system refuses the thread, and also if the thread dies as it starts.
     """
     guard_uwsgi_master()
     thread = threading.Thread(target=run, name=name, daemon=True)
     vars(thread).update(pydev_do_not_trace=_WhenSuspending())
+    # Nothing public ends the wait in `start`. With gevent, this is a greenlet, which waits for another kind of event.
+    if not uses_gevent() and (bootstrap := getattr(thread, "_bootstrap", None)):
+        started = _Started()
+        started.thread = thread
+        vars(thread).update(_started=started, _bootstrap=bootstrap)
     return thread
 
 
