@@ -15,6 +15,7 @@ from .bug import Bug
 from .bugs import (
     deferred_keys,
     dictionary,
+    disk_space,
     effects,
     elections,
     executors,
@@ -61,6 +62,7 @@ AREAS: Final = {
     "results": results.BUGS,
     "storage": storage.BUGS,
     "stored": stored.BUGS,
+    "disk_space": disk_space.BUGS,
     "executors": executors.BUGS,
     "dictionary": dictionary.BUGS,
     "machine_versions": machine_versions.BUGS,

@@ -349,10 +349,9 @@ class BackupWriter:
         assert self._file is not None, "a file that is finished or abandoned is not written"
         with self._writing():
             size_bytes = sum(map(len, pieces))
-            # A node may use this disk too, so leave room for its commits. The disk is asked once for each MiB. Some
-            # network file systems always report 0.
+            # A node may use this disk too, so leave room for its commits. The disk is asked once for each MiB.
             is_due = (self._end + size_bytes) >> 20 > self._end >> 20
-            if is_due and 0 < self._disk.free_bytes() < size_bytes + COMMIT_BYTES:
+            if is_due and self._disk.free_bytes() < size_bytes + COMMIT_BYTES:
                 raise OSError(errno.ENOSPC, "too little space left")
             self._file.pwrite(pieces, self._end)
             self._end += size_bytes

@@ -37,6 +37,15 @@ MIXES = {
 }
 """How often each kind of work is chosen."""
 
+UNSHARE = ["unshare", "--map-root-user", "--mount"]
+
+
+def can_mount():
+    command = [*UNSHARE, "true"]
+    return (
+        shutil.which("unshare") and not subprocess.run(command, capture_output=True, check=False).returncode
+    )
+
 
 class Cluster(ExitStack):
     """Three nodes and a connection. All sizes are multiples of `unit`, and 16 MiB gives the default settings."""

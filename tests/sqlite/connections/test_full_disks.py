@@ -1,6 +1,5 @@
 """Equal disks that only totora fills stop no node, and the guide's remedy makes room. See `filling.py`."""
 
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -11,21 +10,11 @@ from support.waiting import HANG_S
 from tests.machinery.levels import by_level
 from tests.sqlite.connections import filling
 
-UNSHARE = ["unshare", "--map-root-user", "--mount"]
-
-
-def _can_mount():
-    command = [*UNSHARE, "true"]
-    return (
-        shutil.which("unshare") and not subprocess.run(command, capture_output=True, check=False).returncode
-    )
-
-
-pytestmark = [pytest.mark.ci] + [pytest.mark.lacks("mount namespaces")] * (not _can_mount())
+pytestmark = [pytest.mark.ci] + [pytest.mark.lacks("mount namespaces")] * (not filling.can_mount())
 
 
 @pytest.mark.parametrize("seed", range(by_level(quick=1, ci=2)))
 @pytest.mark.parametrize("mix", filling.MIXES)
 def test_full_disks_refuse_growth_and_stop_no_node(mix, seed, tmp_path):
-    command = [*UNSHARE, sys.executable, "-m", filling.__name__, tmp_path, mix, str(seed)]
+    command = [*filling.UNSHARE, sys.executable, "-m", filling.__name__, tmp_path, mix, str(seed)]
     subprocess.run(command, cwd=Path(__file__).parents[3], check=True, timeout=8 * HANG_S)

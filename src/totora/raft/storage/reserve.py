@@ -88,8 +88,7 @@ class Reserve:
         room = self._room
         if room.reserve_bytes:
             kept_bytes = max(COMMIT_BYTES, room.reserve_bytes - room.borrowed_bytes) + room.pending_bytes()
-            # Some network file systems always report 0. On a disk that is really full, the allocation fails.
-            must_wait = 0 < self._disk.free_bytes() < self._segment_bytes + kept_bytes
+            must_wait = self._disk.free_bytes() < self._segment_bytes + kept_bytes
             room.postponed_bytes = self._segment_bytes if must_wait and room.is_guarded else 0
             if must_wait:
                 raise OSError(errno.ENOSPC, "too little space left")

@@ -17,11 +17,13 @@ from pathlib import Path
 from tempfile import TemporaryDirectory, gettempdir
 from typing import Final
 
+from ..storage.memory import ENDLESS_BYTES
 from .platforms import IS_POSIX
 
 __all__ = [
     "BINARY",
     "CLOSE_RELEASES_ALL_LOCKS",
+    "TEMPORARY_VARIABLES",
     "file_calls",
     "free_bytes",
     "lock_file",
@@ -38,20 +40,19 @@ BINARY: Final[int] = getattr(os, "O_BINARY", 0)
 CLOSE_RELEASES_ALL_LOCKS: Final = IS_POSIX
 """Whether closing any descriptor of a file releases the locks that SQLite holds on it in this process."""
 
+TEMPORARY_VARIABLES: Final = ("SQLITE_TMPDIR", "TMPDIR") if IS_POSIX else ("TMP", "TEMP", "USERPROFILE")
+"""The environment variables in which SQLite looks for a temporary directory, in its order."""
+
 SPARE_SHARE: Final = 0.1
 SPARE_BYTES_MAX: Final = 2 << 30
 
 if sys.platform == "win32":
     from . import windows_files as file_calls
-    from .windows_files import free_bytes, lock_file, read_locked_file, remove_tree
+    from .windows_files import lock_file, read_locked_file, remove_tree
 else:
     import fcntl
 
     file_calls = os
-
-    def free_bytes(directory: str) -> int:
-        found = os.statvfs(directory)
-        return found.f_bavail * found.f_frsize
 
     def lock_file(descriptor: int) -> None:
         """Lock a file until the descriptor is closed. Raises BlockingIOError if it is locked."""
@@ -63,6 +64,12 @@ else:
 
     def remove_tree(directory: Path) -> None:
         shutil.rmtree(directory)
+
+
+def free_bytes(directory: str) -> int:
+    """Return the free space of a file system. It has no limit if it reports no size, as some on a network do."""
+    disk = shutil.disk_usage(directory)
+    return disk.free if disk.total else ENDLESS_BYTES
 
 
 def spare_bytes_of(total_bytes: int) -> int:

@@ -122,10 +122,6 @@ def _displace(path: str | Path, operation: Callable[[], None]) -> None:
     return operation()
 
 
-def free_bytes(directory: str) -> int:
-    return shutil.disk_usage(directory).free
-
-
 def lock_file(descriptor: int) -> None:
     high, low = divmod(LOCKED_OFFSET, 1 << 32)
     if _lock_range(msvcrt.get_osfhandle(descriptor), low, high, 1, 0):
