@@ -120,7 +120,8 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources:
-          # Enter eight times the size that your database will reach. Kubernetes refuses a later change here.
+          # Enter eight times the size that your database will reach, plus 200 MiB for the log.
+          # Kubernetes refuses a later change here.
           requests: {storage: 1Gi}
 ---
 # With these variables, totora and manage.py also find the cluster under kubectl exec.
