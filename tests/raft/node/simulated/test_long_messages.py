@@ -35,6 +35,13 @@ def warnings_of(world):
     return [fields for _, _, event, fields in world.log if event == "peer_trouble"]
 
 
+async def with_working_streams(world):
+    hosts = await started(world)
+    await hosts[1].running.propose(bytes(2_000))
+    await world.sleep(0.1)
+    return hosts
+
+
 def record_streams(world):
     written = []
     world.network.tap = lambda _, data: written.append(data)
@@ -44,7 +51,7 @@ def record_streams(world):
 @pytest.mark.parametrize("size_bytes", [10, 1_000, 44_000])
 def test_only_long_messages_take_the_stream(size_bytes):
     async def scenario(world):
-        _, follower, _ = await started(world)
+        _, follower, _ = await with_working_streams(world)
         datagrams, streamed = record_datagrams(world), record_streams(world)
         await Writer(world, follower.running, size_bytes).write()
         await world.sleep(1)
@@ -72,7 +79,7 @@ def test_votes_and_heartbeats_stay_datagrams_with_a_long_envelope(monkeypatch):
 
 def test_entries_keep_their_order_and_are_streamed_once_on_a_slow_link():
     async def scenario(world):
-        _, follower, _ = await started(world)
+        _, follower, _ = await with_working_streams(world)
         impair(world, bytes_per_s=100_000)
         datagrams, streamed = record_datagrams(world), record_streams(world)
         await asyncio.gather(follower.running.append([bytes(44_000)]), follower.running.append([b"short"]))
@@ -83,16 +90,16 @@ def test_entries_keep_their_order_and_are_streamed_once_on_a_slow_link():
     run(scenario)
 
 
-@pytest.mark.parametrize("fault", ["rejected", "dropped", "stalled"])
+@pytest.mark.parametrize("fault", ["rejected", "dropped", "stalled", "stalled later"])
 def test_failing_tcp_is_logged_once_and_pauses_at_most_one_write(fault, monkeypatch):
     monkeypatch.setattr("totora.raft.links.tcp.WARN_EVERY_NS", 0)
 
     async def scenario(world):
+        if fault in ("rejected", "dropped"):
+            block_tcp(world, is_silent=fault == "dropped")
+        leader, follower, _ = await (with_working_streams if fault == "stalled later" else started)(world)
         for host in world.hosts.values():
             world.network.stall_bulk(host.name)
-        if fault != "stalled":
-            block_tcp(world, is_silent=fault == "dropped")
-        leader, follower, _ = await started(world)
         connect, attempts = world.network.connect, []
 
         def record(port, address, handler):
@@ -104,7 +111,7 @@ def test_failing_tcp_is_logged_once_and_pauses_at_most_one_write(fault, monkeypa
         writer = Writer(world, follower.running, 2_000)
         async with writer.writing():
             await world.until(lambda: len(attempts) == 4, within_s=120)
-        assert sum(seconds > 0.1 for seconds in writer.seconds) == (fault == "stalled")
+        assert sum(seconds > 0.1 for seconds in writer.seconds) == (fault == "stalled later")
         pauses = [later - earlier for earlier, later in pairwise(attempts)]
         assert all(later > earlier + S // 2 for earlier, later in pairwise(pauses))
         pair = follower.id, f"node {leader.id}"
@@ -120,7 +127,7 @@ def test_stream_is_used_again_after_a_fault(fault):
         connect = world.network.connect
         if fault == "blocked":
             block_tcp(world)
-        leader, follower, _ = await started(world)
+        leader, follower, _ = await with_working_streams(world)
         writer = Writer(world, leader.running, 2_000)
         async with writer.writing():
             resume = world.network.stall_bulk(follower.name) if fault == "stalled" else world.heal
@@ -165,7 +172,7 @@ def test_stalled_stream_holds_a_limited_number_of_messages(monkeypatch):
 def test_follower_limits_what_it_forwards_and_keeps_the_rate_of_the_leader(through, network):
     async def scenario(world):
         impair(world, **NETWORKS[network])
-        leader, follower, _ = await started(world)
+        leader, follower, _ = await with_working_streams(world)
         direct = Writer(world, leader.running, 40_000)
         await direct.write(64)
         runtime, forwarded, unanswered = probe.runtime(follower.running), set(), []
