@@ -19,7 +19,7 @@ from bench.report.recording import new_results, run_case
 from bench.report.results import SPREAD_MAX, Case, Results
 
 RESULTS: Final = ROOT / "bench/results.json"
-MINUTES: Final = 40.0
+MINUTES: Final = 45.0
 
 
 class Plan(NamedTuple):
@@ -41,11 +41,12 @@ class Plan(NamedTuple):
 
 TINY_SHOP: Final = "--rounds 1 --seconds 0.05 --workers 1 --customers 2"
 CASES: Final = {
-    "compare": Plan(430, "--rounds 5 --seconds 5", "--rounds 1 --seconds 0.2"),
+    "compare": Plan(545, "--rounds 5 --seconds 5", "--rounds 1 --seconds 0.2"),
     # Election timeouts are random, so the spread is part of the result.
     "failover": Plan(60, "--trials 5", "--trials 1", spread_max=0),
     "steady": Plan(340, "--seconds 100", "--seconds 2 --scale 0.01", spread_max=0),
     "sqlite_shop": Plan(400, "--rounds 3 --seconds 5", TINY_SHOP),
+    "log_uses": Plan(85, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.1 --entries 1000"),
     "shop": Plan(265, "--rounds 3 --seconds 5 --calls mix page transfer", TINY_SHOP),
     "tickets": Plan(140, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.05 --workers 1"),
     "django_pages": Plan(380, "--rounds 5 --seconds 2", "--rounds 1 --seconds 0.05 --workers 1"),

@@ -8,16 +8,16 @@ system and load. Systems that are not installed are skipped, with a message.
 
 from __future__ import annotations
 
-from pathlib import Path
+import os
 from typing import Final, TypeAlias
 
 from msgspec.structs import asdict
 
 from bench.harness import floor
 from bench.harness.folders import scratch
-from bench.harness.loads import Load, Session, System, is_installed
+from bench.harness.loads import Load, Session, System, is_installed, measure
 from bench.harness.options import argument_parser
-from bench.harness.output import emit, reporting_failure
+from bench.harness.output import emit
 from bench.systems.etcd import Etcd
 from bench.systems.libraries import GO_LIBRARIES, RAFT_RS
 from bench.systems.pysyncobj import PySyncObj
@@ -27,7 +27,8 @@ __all__ = ["main"]
 
 SINGLE: Final = Load("node", 16, 1)
 BUSY: Final = Load("node", 16, 1024)
-CONCURRENT: Final = (Load("node", 16, 64), BUSY)
+CONCURRENT: Final = (Load("node", 16, 64), BUSY, Load("node", 1024, 1024))
+"""The large entries come last, so that the other loads do not pay for their compaction."""
 LARGER: Final = Load("node", 256, 1024)
 DICTIONARY: Final = Load("dict", 256, 1024)
 CLIENT: Final = (Load("dict client", 256, 1), Load("dict client", 256, 64), Load("dict reads", 256, 64))
@@ -52,15 +53,6 @@ ALL: Final[Plan] = [
     (Totora(objects=True), (DICTIONARY, *CLIENT)),
     (Etcd(), CLIENT),
 ]
-
-
-def measure(system: System[Session], loads: list[Load], seconds: float, parent: Path | None) -> None:
-    with reporting_failure(system.name), scratch(parent) as folder, system.start(folder) as session:
-        for load in loads:
-            found = session.measure(load, seconds)
-            emit(system=system.name, load=str(load), **asdict(found))
-            if found.failed:
-                emit(error=f"{system.name}, {load}: {found.failed} requests failed")
 
 
 def main() -> None:
@@ -88,6 +80,7 @@ def main() -> None:
             emit(**asdict(floor.measure(options.seconds / 4, 3, folder)))
         for system, loads in plan:
             measure(system, loads, options.seconds, options.folder)
+            os.sync()  # Otherwise the disk would free the deleted logs during the load of the next system.
 
 
 if __name__ == "__main__":

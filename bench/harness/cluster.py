@@ -152,7 +152,9 @@ class Cluster:
         nodes = {id: self.nodes[id]}
         setup = {"id": 0, "nodes": nodes, "transport": "tcp", "channels": False, "settings": {}}
         return Worker(
-            self.processes, -len(self.processes.running), python({**setup, "objects": self.objects})
+            self.processes,
+            -len(self.processes.running),
+            python({**setup, "objects": self.objects, "machine": self.machine}),
         )
 
     def start_all(self) -> None:

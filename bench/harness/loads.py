@@ -12,17 +12,36 @@ from typing import Final, Literal, Protocol, TypeAlias, TypeVar
 import msgspec
 
 from bench.harness.cluster import Worker
+from bench.harness.folders import scratch
+from bench.harness.output import emit, reporting_failure
 from bench.harness.usage import Usage
 
-__all__ = ["FailoverSession", "Load", "Measurement", "Session", "System", "is_installed", "keys", "run_load"]
+__all__ = [
+    "FailoverSession",
+    "Load",
+    "Measurement",
+    "Session",
+    "System",
+    "is_installed",
+    "keys",
+    "measure",
+    "run_load",
+]
 
-Via: TypeAlias = Literal["node", "dict", "dict client", "dict reads"]
+Via: TypeAlias = Literal[
+    "node", "dict", "dict client", "dict reads", "machine", "machine reads", "async for", "for", "watches"
+]
 
 REQUESTS: Final[dict[Via, str]] = {
     "node": "append",
     "dict": "dictionary put",
     "dict client": "dictionary put from a client",
     "dict reads": "dictionary get from a client",
+    "machine": "apply",
+    "machine reads": "query from a client",
+    "async for": "read the log in a task",
+    "for": "read the log in a thread",
+    "watches": "append and watch from a client",
 }
 """A client is another process, connected over TCP. The other requests come from the leader's process."""
 
@@ -36,15 +55,20 @@ def keys() -> Iterator[str]:
 
 
 class Load(msgspec.Struct, frozen=True):
-    """A closed loop with `in_flight` requests. Each response is followed by the next request."""
+    """A closed loop with `in_flight` requests. Each response is followed by the next request.
+
+    watches: the number of watches that must have received the entry before a request ends.
+    """
 
     via: Via
     payload_bytes: int
     in_flight: int
+    watches: int = 0
 
     def __str__(self) -> str:
         size = f"{self.payload_bytes} B" if self.payload_bytes < 1024 else f"{self.payload_bytes >> 10} KiB"
-        return f"{REQUESTS[self.via]}, {size}, {self.in_flight:,} in flight"
+        watches = f", {self.watches:,} watching" if self.watches else ""
+        return f"{REQUESTS[self.via]}, {size}, {self.in_flight:,} in flight{watches}"
 
 
 class Measurement(msgspec.Struct, frozen=True):
@@ -118,6 +142,16 @@ class System(Protocol[S_co]):
     def missing(self) -> str: ...
 
     def start(self, folder: Path) -> AbstractContextManager[S_co]: ...
+
+
+def measure(system: System[Session], loads: list[Load], seconds: float, parent: Path | None) -> None:
+    """Run these loads in order on a new cluster, and print their figures. parent: see `scratch`."""
+    with reporting_failure(system.name), scratch(parent) as folder, system.start(folder) as session:
+        for load in loads:
+            found = session.measure(load, seconds)
+            emit(system=system.name, load=str(load), **msgspec.structs.asdict(found))
+            if found.failed:
+                emit(error=f"{system.name}, {load}: {found.failed} requests failed")
 
 
 def is_installed(system: System[object]) -> bool:

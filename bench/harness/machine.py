@@ -15,13 +15,14 @@ from collections.abc import Awaitable, Callable, Coroutine
 from itertools import count
 from typing import Any, Final, TypeAlias
 
-from totora import Node, Ok, RaftError
+from totora import Client, Node, Ok, RaftError
 from totora.raft.session.requests import Result
-from totora.sim.workloads.key_value import Command, Put
+from totora.sim.workloads.key_value import Command, Get, Put
 
-__all__ = ["COMMANDS", "Histogram", "KeyValueNode", "put"]
+__all__ = ["COMMANDS", "Histogram", "KeyValueClient", "KeyValueNode", "get", "put"]
 
 KeyValueNode: TypeAlias = Node[Command, Any, Any, Any]
+KeyValueClient: TypeAlias = Client[Command, Any, Any, Any]
 Answer: TypeAlias = dict[str, Any]
 
 VALUES: Final = 64
@@ -69,6 +70,12 @@ def put(node: KeyValueNode, value_bytes: int) -> Callable[[], Awaitable[object]]
     """Return the request of a closed loop, which overwrites one of a few keys."""
     numbers, value = count(), texts(value_bytes)[0]
     return lambda: node.apply(Put(f"load{next(numbers) % LOAD_KEYS}", value))
+
+
+def get(client: KeyValueClient) -> Callable[[], Awaitable[object]]:
+    """Return the request of a closed loop, which reads one of the keys that `put` writes."""
+    numbers = count()
+    return lambda: client.query(Get(f"load{next(numbers) % LOAD_KEYS}"))
 
 
 async def fill(node: KeyValueNode, command: dict[str, Any]) -> Answer:

@@ -7,6 +7,7 @@ from statistics import median
 from typing import Final, TypeAlias
 
 from bench.report.django_pages import django_pages, django_transactions
+from bench.report.log_uses import log_uses
 from bench.report.markdown import NOT_MEASURED, paragraph, table, with_trial_warning
 from bench.report.results import Case, Results
 from bench.report.shop import shop, sqlite_shop
@@ -107,6 +108,7 @@ def failover(results: Results) -> str:
 
 MEASURED_BY: Final[dict[Block, str]] = {
     libraries: "compare",
+    log_uses: "log_uses",
     steady: "steady",
     failover: "failover",
     sqlite_shop: "sqlite_shop",

@@ -25,6 +25,8 @@ class Totora:
 
     objects: whether the nodes have a replicated dictionary instead of a log.
     channels: whether a thread sends the entries through the channels of `RaftNode`, one in each request.
+    machine: whether the nodes have a key-value state machine in memory.
+    entries: the number of entries of 16 bytes that are written before the first load.
     """
 
     missing = ""
@@ -36,12 +38,16 @@ class Totora:
         *,
         objects: bool = False,
         channels: bool = False,
+        machine: bool = False,
+        entries: int = 0,
         name: str = "totora",
     ) -> None:
         self.nodes = nodes
         self.transport = transport
         self.objects = objects
         self.channels = channels
+        self.machine = machine
+        self.entries = entries
         self.name = name
 
     @contextmanager
@@ -52,8 +58,13 @@ class Totora:
             transport=self.transport,
             objects=self.objects,
             channels=self.channels,
+            machine=self.machine,
             settings=SETTINGS,
         ) as cluster:
+            if self.entries:
+                cluster.leader().ask(
+                    "repeat", entries=self.entries, payload_bytes=16, in_flight=1024, machine=self.machine
+                )
             yield _Session(cluster)
 
 
@@ -64,7 +75,7 @@ class _Session:
         self._pids = cluster.processes.pids
 
     def measure(self, load: Load, seconds: float) -> Measurement:
-        if load.via in ("node", "dict"):
+        if load.via in ("node", "dict", "machine", "async for", "for"):
             return run_load(self._leader, self._pids, load, seconds)
         client = self.cluster.client(self._leader.id)
         try:
