@@ -167,7 +167,7 @@ def test_stalled_stream_holds_a_limited_number_of_messages(monkeypatch):
     run(scenario)
 
 
-@pytest.mark.parametrize("network", ["clean", "distant"])
+@pytest.mark.parametrize("network", ["clean", "distant", "narrow"])
 @pytest.mark.parametrize("through", ["node", "client"])
 def test_follower_limits_what_it_forwards_and_keeps_the_rate_of_the_leader(through, network):
     async def scenario(world):
@@ -190,14 +190,20 @@ def test_follower_limits_what_it_forwards_and_keeps_the_rate_of_the_leader(throu
             if through == "client":
                 world.network.cut("client", leader.name)
                 ports = world.client_ports(world.fork())
-                client = Client({follower.id: follower.address}, entry_type=bytes, ports=lambda: ports)
+                client = Client(
+                    {follower.id: follower.address},
+                    entry_type=bytes,
+                    settings=world.settings,
+                    ports=lambda: ports,
+                )
                 writer.caller = await stack.enter_async_context(client)
             await writer.write(64)
         assert len(forwarded) == 64
         assert max(unanswered) * 40_000 < UDP_FORWARDED_BYTES_MAX + UDP_BATCH_BYTES_MAX
-        assert writer.seconds[0] < direct.seconds[0] + 0.3
+        # On a narrow link, proposals that the leader has read but not yet committed are repeated, which takes time.
+        assert writer.seconds[0] < direct.seconds[0] * (1.5 if network == "narrow" else 1) + 0.3
 
-    run(scenario, segment_bytes=1 << 20)
+    run(scenario, segment_bytes=1 << 20, request_timeout_s=20)
 
 
 class Dialler:
