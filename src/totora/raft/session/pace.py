@@ -4,8 +4,8 @@ A channel accepts up to 64 MiB at once, and a healthy cluster may need many time
 
 1. No request fails within a timeout after the cluster's last answer. Without a quorum there is no answer, so each
    request then fails after its own timeout.
-2. The node sends only as much as the cluster has recently committed, so the next answer comes well within a timeout. No
-   fixed size would do that, because it is either too large for a narrow link, or too small for a distant one.
+2. The node sends only as much as the cluster commits well within a timeout, so that the next answer comes in time, also
+   for other callers. No fixed size would do that: it is too large for a narrow link, or too small for a distant one.
 """
 
 from __future__ import annotations
@@ -13,35 +13,47 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-WINDOW_BYTES_MIN: Final = 64 << 10
-"""What may always be in flight. The slowest supported link, of 16 KiB/s, carries it within the default timeout."""
+WINDOW_BYTES_MIN: Final = 16 << 10
+"""What may always be in flight. The slowest supported link carries it in a second."""
 
 WINDOW_BYTES_MAX: Final = 16 << 20
 """The most that may be in flight. A leader sends no more than this to a follower at a time."""
 
+GROWTH_MAX: Final = 4
+"""How many times larger than a committed amount the window may be, because a narrow link may let a short burst pass.
+
+A new TCP connection grows no faster during the two round trips of a follower's proposal.
+"""
+
 
 class Pace:
-    """The recent progress of the cluster with the requests of one channel.
+    """The progress of the cluster with the requests of one channel.
 
     until_ns: the time before which no request times out.
+    window_bytes: the size of the proposals in flight at which the next one waits.
     """
 
     def __init__(self, now_ns: Callable[[], int], timeout_ns: int) -> None:
         self._now_ns = now_ns
-        self._timeout_ns = timeout_ns
-        self._bytes = self.until_ns = 0
+        self._timeout_ns = self._fastest_ns = timeout_ns
+        self.until_ns = 0
+        self.window_bytes = WINDOW_BYTES_MIN
 
-    def answered(self, size_bytes: int = 0) -> None:
-        """Record that the cluster has answered requests, and has committed this many bytes for them."""
-        now = self._now_ns()
-        self._bytes = self._recent_bytes(now) + size_bytes
-        self.until_ns = now + self._timeout_ns
+    def answered(self) -> None:
+        """Record that the cluster has answered a request."""
+        self.until_ns = self._now_ns() + self._timeout_ns
 
-    def window_bytes(self, now: int) -> int:
-        """Return the size of the proposals in flight at which the next one waits."""
-        return min(max(self._recent_bytes(now), WINDOW_BYTES_MIN), WINDOW_BYTES_MAX)
-
-    def _recent_bytes(self, now: int) -> int:
-        """Return about what the cluster has committed in the last third of a timeout. Bytes count less as they age."""
-        age_ns = now + self._timeout_ns - self.until_ns
-        return self._bytes * max(0, self._timeout_ns - 3 * age_ns) // self._timeout_ns
+    def committed(self, sent_ns: int, in_flight_bytes: int) -> None:
+        """Record the commit of a proposal, and adapt the window. It was first sent at this time, with this much in flight."""
+        self.answered()
+        latency_ns = max(1, self._now_ns() - sent_ns)
+        self._fastest_ns = min(self._fastest_ns, latency_ns)
+        # The distance takes its part of the timeout with any window. Queues may take a third of the rest.
+        target_ns = self._fastest_ns + (self._timeout_ns - self._fastest_ns) // 3
+        fitting_bytes = min(
+            in_flight_bytes * target_ns // latency_ns, GROWTH_MAX * in_flight_bytes, WINDOW_BYTES_MAX
+        )
+        # Only a slow answer shrinks the window. A quick one for a few bytes does not show that more would be slow.
+        self.window_bytes = max(
+            fitting_bytes, WINDOW_BYTES_MIN if latency_ns > target_ns else self.window_bytes
+        )

@@ -40,9 +40,23 @@ def test_window_grows_on_a_distant_link():
         leader, *_ = await started(world)
         writer = Writer(world, paced(leader), 50_000)
         await writer.write(200)
+        await world.sleep(10)
+        await writer.write()
+        await writer.write(60)
         assert writer.seconds[0] < 1
+        assert writer.seconds[2] < 0.15, "a pause does not shrink the window"
 
     run(scenario, "tcp", segment_bytes=1 << 20)
+
+
+@pytest.mark.parametrize(("producers", "bytes_per_s"), [(1, 17_000), (3, 60_000)])
+def test_producers_share_the_slowest_links(producers, bytes_per_s):
+    async def scenario(world):
+        hosts = await started(world)
+        impair(world, bytes_per_s=bytes_per_s)
+        await asyncio.gather(*(Writer(world, paced(host), 1_000).write(300) for host in hosts[-producers:]))
+
+    run(scenario, "tcp")
 
 
 def test_conditions_that_each_need_a_round_trip_are_all_answered():
