@@ -51,7 +51,7 @@ async def rolling_restart(world, writer, caller, others):
 @pytest.mark.parametrize("at", ["leader", "follower"])
 @pytest.mark.parametrize("size_bytes", BURSTS)
 @pytest.mark.parametrize("transport", ["tcp", "udp"])
-def test_writes_go_on(transport, size_bytes, at, network, event):
+def test_writes_continue(transport, size_bytes, at, network, event):
     async def scenario(world):
         impair(world, **NETWORKS[network])
         others = list(await started(world))
