@@ -7,6 +7,7 @@ import pytest
 
 from tests.machinery import probe
 from totora import Client, Unavailable
+from totora.raft.client.client_link import WOKEN_READERS_MAX
 from totora.sim.env.clock import MS, S
 from totora.sim.world import CLIENT_HOST, World
 
@@ -42,6 +43,23 @@ def test_many_watches_are_as_fast_as_one_and_have_their_own_values():
             delays_ns.append(world.loop.now_ns - began_ns)
             assert len({id(each.value) for each in waiting.result()}) == count
         assert delays_ns[1] <= 2 * delays_ns[0]
+
+    run(scenario)
+
+
+def test_few_watches_decode_in_each_iteration_of_the_event_loop():
+    async def scenario(world, leader, follower, client):
+        async def watch():
+            decoded.append(await anext(client.watch(first.index + 1)))
+            counts.append(len(decoded))
+            world.loop.call_soon(decoded.clear)
+
+        first, decoded, counts = await leader.running.propose([]), [], []
+        watches = asyncio.gather(*(watch() for _ in range(100)))
+        await world.sleep(0.5)
+        await leader.running.propose([1])
+        await watches
+        assert max(counts) == WOKEN_READERS_MAX
 
     run(scenario)
 
