@@ -62,6 +62,12 @@ def is_shortage(error: BaseException) -> bool:
     return vars(error).get("sqlite_errorname") in _SQLITE_SHORTAGES
 
 
+def is_lack_of_space(error: BaseException) -> bool:
+    """Whether this very error says that a disk is full. SQLite reports an exceeded quota only as a failed write."""
+    code = error.errno if isinstance(error, OSError) else vars(error).get("sqlite_errorname")
+    return code in (errno.ENOSPC, errno.EDQUOT, "SQLITE_FULL", "SQLITE_IOERR_WRITE")
+
+
 def is_locked(error: BaseException) -> bool:
     """Whether this very error says that another program has locked a file of SQLite."""
     return str(vars(error).get("sqlite_errorname")).startswith("SQLITE_BUSY")
