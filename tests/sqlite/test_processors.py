@@ -14,6 +14,7 @@ from totora.cli.support.stopping import why_not_stop
 from totora.raft.client.diagnosis import diagnose
 from totora.reasons import Reason
 from totora.sim import World
+from totora.state.replica.repairing.replaced import ReplacedStates
 
 X86, ARM = "x86_64", "aarch64"
 
@@ -135,6 +136,22 @@ def test_node_with_a_known_difference_copies_before_it_writes_as_the_leader(star
         await add(other, "'a'")
         await world.until(lambda: not other.running.status().diverged, within_s=120, step_s=1)
         assert await words(other) == await words(same) == [str(OLD), str(OLD), "a"]
+
+    World(1, machine=Words).run(scenario)
+
+
+@pytest.mark.ci
+def test_new_leader_tries_a_copy_again_that_has_failed_before_its_election(start, monkeypatch):
+    async def scenario(world):
+        leader, same, other = await led_by_first(world, start, X86, X86, ARM)
+        with monkeypatch.context() as patch:
+            patch.setattr(ReplacedStates, "make_room", lambda _, done, **__: done("there is no room"))
+            await add(leader, "minor() || ''")
+            await world.sleep(30)
+        assert other.running.status().diverged
+        await leader.running.transfer(other.id)
+        await add(other, "'a'")
+        assert await words(other) == await words(same) == [str(OLD), "a"]
 
     World(1, machine=Words).run(scenario)
 
