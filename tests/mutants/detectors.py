@@ -26,7 +26,7 @@ def locations() -> dict[str, list[Function]]:
     """Return the test functions with each name."""
     found = defaultdict(list)
     for path in sorted(TESTS.glob("*/**/test_*.py")):
-        for name in re.findall(r"^def (test_\w+)", path.read_text(), re.MULTILINE):
+        for name in re.findall(r"^(?:async )?def (test_\w+)", path.read_text(), re.MULTILINE):
             found[name].append(Function(path.relative_to(TESTS).as_posix(), name))
     return dict(found)
 

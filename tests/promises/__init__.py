@@ -3,6 +3,8 @@
 - `kinds`: the columns of the table. To add a kind of state, add its program to `KINDS`.
 - `test_promises`: the rows. A cell passes, or its row names the reason why it does not apply. Each row begins on a new
   cluster. The procedures of operators also run on one that has had a migration, snapshots and restarts.
+- `outcomes`: judges how a run with restarts and edits has ended.
+- `test_outages`: stories in which a crashed cluster returns edited, while a member stays down.
 - `test_restarts`: generated restarts of the whole cluster, with and without an edit of the program.
 - `test_growth`: whatever grows with repeated events has a named limit. `growth` is its program, with real nodes.
 - `site`: the simulated cluster on which a cell runs.

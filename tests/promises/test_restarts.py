@@ -1,6 +1,7 @@
 """A restart of the whole cluster never changes acknowledged data silently.
 
-Each run ends all nodes, starts them again, and adds an empty member. `may_be_silent` has the exceptions, which
+Each run ends all nodes, starts them again, and adds an empty member. `outcomes.judge` decides whether it has ended well,
+and each wrong answer on the way needs a warning. `may_be_silent` has the exceptions, which
 docs/guide/guarantees.md must name too.
 """
 
@@ -12,6 +13,7 @@ from typing import NamedTuple
 import pytest
 
 from tests.promises.kinds import KINDS, MEMORY, VARYING_SNAPSHOTS, Kind
+from tests.promises.outcomes import judge, look
 from tests.promises.site import Site
 from totora import RaftError, ReplayMismatch
 from totora.state.replica.judging.replay_judge import ReplayJudge
@@ -36,7 +38,7 @@ TOTAL = 310
 class Restart(NamedTuple):
     """The plan of a run. Node 1 leads before the restart, and the seed decides which node leads after it.
 
-    endings: "stop", "kill" or "cancel" by node, in the order in which the nodes end.
+    endings: "stop", "kill", "power" or "cancel" by node, in the order in which the nodes end.
     order, pause_s: the order in which they return, and the time between their starts.
     has_results: the commands return the total, so that their results show another effect.
     is_young: no node has run long enough for its first checkpoint.
@@ -73,9 +75,25 @@ def generate(machine, edit, seed):
     )
 
 
+def generate_hard(machine, seed):
+    """Return a plan in which the edit changes the last commands, and only one node has saved them."""
+    rng = random.Random(f"{machine} {seed}")
+    *crashed, stopped = order = rng.sample([1, 2, 3], 3)
+    plan = generate(machine, "effect", seed)
+    return plan._replace(
+        endings={**{id: rng.choice(["kill", "power"]) for id in crashed}, stopped: "stop"},
+        order=rng.choice([plan.order, tuple(order), tuple(order)]),
+        pause_s=rng.choice([1, 3, 8, 8]),
+        is_young=False,
+        idle_s=1,
+    )
+
+
 async def end(host, how):
     if how == "stop":
         await host.stop()
+    elif how == "power":
+        host.lose_power()
     elif how == "cancel":
         # As at the end of `asyncio.run`, all tasks of the process are cancelled and awaited, and then it exits.
         host.gate.enter(lambda: host.world.task(host.running.stop()))
@@ -91,6 +109,7 @@ class Run:
     """Carries out a `Restart`, and checks each answer.
 
     totals: all that the nodes have answered since the restart. last_totals: the last answer of each.
+    late: the nodes that were not back yet when a new command was acknowledged.
     """
 
     def __init__(self, plan, seed, folder, monkeypatch):
@@ -103,6 +122,7 @@ class Run:
         )
         self.plan, self.site = plan, Site(kind, folder, monkeypatch, seed)
         self.world, self.totals, self.last_totals = self.site.world, set(), {}
+        self.late = set()
         self.site.run(self._scenario)
 
     async def _scenario(self, site):
@@ -125,6 +145,7 @@ class Run:
                 await site.caller.client.members.add(4, site.hosts[4].address, timeout_s=30)
             await joining
             await self._check_all()
+        await self._judge()
         if plan.edit != "effect":
             assert site.running == [1, 2, 3, 4], plan
             assert not site.problems(), plan
@@ -133,6 +154,22 @@ class Run:
             await site.expect_total(TOTAL + 1)
         if plan.edit == "none":
             assert not self.nodes_that_logged("replay_unverified"), plan
+
+    async def _judge(self):
+        plan, site = self.plan, self.site
+        looks = [await look(site, site.at)]
+        if set(looks[0].totals.values()) - {TOTAL} and looks[0].problems:
+            for id in site.running:
+                await site.hosts[id].stop()
+                await self._start(id)
+            await self.world.sleep(7)
+            looks.append(await look(site, site.at))
+        # Directly after a command, a follower may not know yet that it is committed.
+        saved = {id for id, how in plan.endings.items() if how in ("stop", "cancel") and plan.idle_s}
+        originals = set(plan.endings) if plan.idle_s >= 7 else saved
+        is_in_memory = plan.machine in ("memory", "varying_snapshots")
+        outcome = judge(looks, TOTAL, originals, self.late if is_in_memory else set())
+        assert outcome not in ("overwritten", "silent") or self._is_edit_unknown, (outcome, looks, plan)
 
     def _allowing(self, error):
         """Only a program with another effect may be refused."""
@@ -152,6 +189,7 @@ class Run:
         while self.plan.has_calls:
             with suppress(RaftError):
                 await self.site.caller.add(0)
+                self.late |= {1, 2, 3} - set(self.site.running)
             await asyncio.sleep(0.3)
 
     async def _start(self, id):
@@ -181,17 +219,24 @@ class Run:
                 is_reported = has_warned or status.faults or "edited code may have executed" in repr(status)
                 assert is_reported or self.may_be_silent(id), f"node {id} answers {total}: {self.plan}"
 
-    def may_be_silent(self, id):
-        """Whether this node cannot know that an edit has changed its data."""
+    @property
+    def _is_edit_unknown(self):
+        """Whether the first nodes that serve cannot know that their program is edited."""
         plan = self.plan
         # A killed node of a young cluster has no checkpoint that names the former program. Only a member can tell it.
         first_majority = plan.order[:2] if plan.pause_s else plan.order
         has_no_record = (
             plan.is_young and plan.idle_s < 7 and all(plan.endings[each] == "kill" for each in first_majority)
         )
+        return plan.machine == "no_snapshots" or has_no_record
+
+    def may_be_silent(self, id):
+        """Whether this node cannot know that an edit has changed its data."""
         # A node warns once. After its next restart, it no longer tells the members that take its state.
-        is_forgotten = plan.restarts_again and id == 4 and bool(self.nodes_that_logged("replay_unverified"))
-        return plan.machine == "no_snapshots" or has_no_record or is_forgotten
+        is_forgotten = (
+            self.plan.restarts_again and id == 4 and bool(self.nodes_that_logged("replay_unverified"))
+        )
+        return self._is_edit_unknown or is_forgotten
 
     def nodes_that_logged(self, *events):
         return {fields["node"] for event in events for fields in self.site.logged(event)}
@@ -203,6 +248,13 @@ class Run:
 @pytest.mark.parametrize("machine", MACHINES)
 def test_generated_restarts_change_no_data_silently(machine, edit, seed, tmp_path, monkeypatch):
     Run(generate(machine, edit, seed), seed, tmp_path, monkeypatch)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("machine", ["memory", "varying_snapshots", "sqlite"])
+def test_generated_restarts_keep_the_only_original_state(machine, seed, tmp_path, monkeypatch):
+    Run(generate_hard(machine, seed), seed, tmp_path, monkeypatch)
 
 
 @pytest.mark.parametrize("is_young", [False, True])

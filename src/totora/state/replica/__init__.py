@@ -25,7 +25,8 @@ A *replica* is the whole state of one node. Its *origin* is the saved state with
 These words describe a state that may be wrong. `judging.rights` says what a node may do with it.
 
 - *unchecked*: a replay that is not compared yet.
-- *unconfirmed*: a replay or a copy that no evidence shows to be right or wrong. Data on disk has a *replay flag* then.
+- *unconfirmed*: a replay or a copy that no evidence shows to be right or wrong. Data on disk has a *replay flag* then,
+  and an edited replay in memory is in *doubt*.
 - *contradicted*: a replay that differs from a checksum entry.
 - *disputed*: members differ, and no majority agrees.
 - *outvoted*: a majority has another state. The node is *quarantined* as soon as a restart would know that.

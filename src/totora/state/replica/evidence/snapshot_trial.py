@@ -15,8 +15,14 @@ from collections.abc import Callable
 from functools import partial
 
 from ....types import LogIndex
+from ...machine.checksums import STRICT
 from ..context import Context
 from ..saver import SaveJob
+
+
+def _comparable(job: SaveJob) -> dict[str, int]:
+    """Return the checksums of a state without the strict ones of classes, in which correct replicas may differ."""
+    return {name: each for name, each in job.checksums.items() if not name.startswith(STRICT)}
 
 
 class SnapshotTrial:
@@ -48,7 +54,7 @@ class SnapshotTrial:
         def read(job: SaveJob) -> None:
             self._is_reading = False
             if not job.is_cancelled:
-                self._index, self._replay = index, job.checksums
+                self._index, self._replay = index, _comparable(job)
 
         # Try again later if the state is being saved, because a new job would cancel that.
         # It may be the copy that the node needs to get its own state back if the repair fails.
@@ -73,7 +79,7 @@ class SnapshotTrial:
             self._saver.start(SaveJob(None, partial(self._context.guard, then)))
 
         def compare(first: SaveJob) -> None:
-            if not first.checksums or first.checksums == self._replay:
+            if not first.checksums or _comparable(first) == self._replay:
                 end(not first.checksums)
             else:
                 # Read the state a second time. If these two snapshots differ too, they contain something like the time

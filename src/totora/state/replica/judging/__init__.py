@@ -1,6 +1,7 @@
 """Decides from the evidence what a node may do with its state, and whether it needs a repair.
 
 - `divergence`: turns comparisons and reports into what this node may do, and whether it needs another state.
+- `doubt`: what the members' reports mean for a state in memory that an edited program has replayed.
 - `majority_judge`: how the state of this node stands among those of the running members.
 - `replay_judge`: whether a replay of this node has the acknowledged outcome.
 - `rights`: what a node may do with its state.

@@ -36,7 +36,7 @@ from ..evidence.reports import Reports
 from ..saver import SaveJob
 from ..saving.checkpoints import Checkpoints
 from .replaced import ReplacedStates
-from .verdict import Choice, Claim, choose_sources, halt_of
+from .verdict import Choice, Claim, choose_sources, doubt_of, halt_of
 
 PAUSE_NS: Final = 60_000_000_000
 """The longest pause between two rounds of automatic repairs."""
@@ -101,6 +101,7 @@ class _Plan:
     copied_from: the member from which the node's own state came, which a failed repair puts back.
     halt: the logged transaction at which the source has stopped applying, if an operator has chosen its rows.
     copy: the saved copy of the node's own state, among `copies`, or None.
+    doubt_index: the doubt that the source has reported with its checkpoint.
     position: the last value of `Repair.position`, which was first seen at `moved_ns`.
     """
 
@@ -111,6 +112,7 @@ class _Plan:
     halt: Halt | None = None
     copies: CheckpointFiles | None = None
     copy: Snapshot | None = None
+    doubt_index: LogIndex = 0
     position: Hashable = None
     moved_ns: int = 0
 
@@ -578,6 +580,8 @@ class Repair:
             if checkpoint != stage.download:
                 self._end_download()
                 stage.download = checkpoint
+            if self._local.is_in_memory:  # The checkpoint of data on disk contains its own flag.
+                stage.plan.doubt_index = doubt_of(self._reports.latest.get(peer, StateReport()))
             self._context.engine.snapshots.fetch(peer, checkpoint)
 
     def arrived(self, checkpoint: Snapshot) -> Callable[[], None]:
@@ -589,7 +593,8 @@ class Repair:
         plan = self._stage.plan
         self._stage = _Verifying(plan, checkpoint)
         self._audit.copied_from = plan.source
-        return partial(self._audit.record_download, Download(checkpoint, plan.need.kept_index), plan.source)
+        download = Download(checkpoint, plan.need.kept_index, plan.doubt_index)
+        return partial(self._audit.record_download, download, plan.source)
 
     def downloaded(self, checkpoint: Snapshot) -> None:
         """Begin to restore the downloaded checkpoint, which is now verified and durable."""
@@ -631,7 +636,7 @@ class Repair:
             self._local.state.restore(state_of(files.parts(checkpoint)))
             if (difference := restore_difference(self._local)) is not None:
                 raise ConfigurationError(difference)
-            self._audit.record_repair(Download(checkpoint, plan.need.kept_index))
+            self._audit.record_repair(Download(checkpoint, plan.need.kept_index, plan.doubt_index))
         except Exception as error:
             if not self._start_needs(plan, checkpoint, has_fallback=fallback is not None):
                 self._remove(checkpoint)
@@ -679,6 +684,7 @@ class Repair:
             status = replace(theirs, index=status.index, copy=path)
         self._stage, self.rounds, self.restore_has_failed = _Idle(), Rounds(), False
         self._asking, self._stall_factor = None, 1
+        self._audit.doubt_index, self._audit.doubt_limit_index = plan.doubt_index, 0
         self._checkpoints.replaced(checkpoint, plan.former)
         self._applier.restored(status.index)
         self._context.log("warning", "repaired", peer=status.source, index=status.index, copy=status.copy)

@@ -1,0 +1,72 @@
+"""`weigh_doubt`: what the members' reports mean for a state in memory that an edited program has replayed.
+
+A node's *doubt* is the first command of such a replay, until this function ends it. A state is *more original* than
+another if it includes the other's first doubted command, and its own doubt begins later, or it has none.
+docs/design/divergence.md#replays has the invariants.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Literal, NamedTuple
+
+from ....raft.core.messages import StateReport, StateView
+from ....types import LogIndex, NodeId
+from ..repairing.verdict import better_members, is_flagged, most_original
+
+
+class Outcome(NamedTuple):
+    """What a node does about its doubt.
+
+    confirmed: the doubt ends, because `member` has the same state and no doubt.
+    best: the doubt ends without a confirmation, because no more original state can appear.
+    copy: the node takes a more original state.
+    """
+
+    kind: Literal["confirmed", "best", "copy", "wait"]
+    member: NodeId | None = None
+
+
+def weigh_doubt(
+    index: LogIndex,
+    views: Collection[StateView],
+    reports: Mapping[NodeId, StateReport],
+    connected: Collection[NodeId],
+    *,
+    lacks_member: bool,
+    has_new_command: bool,
+) -> Outcome:
+    """Decide about a state whose commands from `index` on are in doubt.
+
+    views: the node's comparisons of its whole state since the replay.
+    reports: the last report of each other member, also if it is no longer connected.
+    lacks_member: some member is not connected.
+    has_new_command: the node serves, and has executed a command for the first time.
+    """
+    usable = {id: each for id, each in reports.items() if not each.is_quarantined}
+    if not (better := better_members(usable, index)):
+        # An absent or lagging member may have the original state. After a new command that no longer matters, because
+        # that member can only replay what this state has acknowledged.
+        knows_all = not lacks_member and all(each.applied_index >= index for each in usable.values())
+        has_heard = reports.keys() >= set(connected)
+        return Outcome("best" if has_heard and (knows_all or has_new_command) else "wait")
+
+    present = {id: each for id, each in better.items() if id in connected}
+    sources = sorted(most_original({id: each for id, each in present.items() if each.is_trusted}))
+    if not (views and sources):
+        return Outcome("wait")
+    for id in sources:
+        if _states(views) & _states(reports[id].views):
+            # If that member is in doubt too, it confirms nothing, and a copy would change nothing.
+            return Outcome("wait") if is_flagged(reports[id]) else Outcome("confirmed", id)
+    # A member that has yet to reach the comparison may still confirm the state, which saves the copy.
+    first_index = min(view.index for view in views)
+    is_early = any(
+        each.provenance and each.provenance.judged_index < first_index for each in present.values()
+    )
+    return Outcome("wait" if is_early else "copy")
+
+
+def _states(views: Collection[StateView]) -> set[tuple[LogIndex, int]]:
+    """Return values that two members share if their states were equal at one of these comparisons."""
+    return {(view.index, view.snapshot_checksum or view.checksum) for view in views}
