@@ -6,12 +6,15 @@ A channel accepts up to 64 MiB at once, and a healthy cluster may need many time
    request then fails after its own timeout.
 2. The node sends only as much as the cluster commits well within a timeout, so that the next answer comes in time, also
    for other callers. No fixed size would do that: it is too large for a narrow link, or too small for a distant one.
+   So the window follows the latest commits. What they show holds only for a moment and for their leader.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Final
+
+from ...types import FAR_NS
 
 WINDOW_BYTES_MIN: Final = 16 << 10
 """What may always be in flight. The slowest supported link carries it in a second."""
@@ -25,6 +28,9 @@ GROWTH_MAX: Final = 4
 A new TCP connection grows no faster during the two round trips of a follower's proposal.
 """
 
+VALID_NS: Final = 1_000_000_000
+"""How long a commit justifies a window. Later, the link may have changed, or other senders may share it."""
+
 
 class Pace:
     """The progress of the cluster with the requests of one channel.
@@ -36,8 +42,13 @@ class Pace:
     def __init__(self, now_ns: Callable[[], int], timeout_ns: int) -> None:
         self._now_ns = now_ns
         self._timeout_ns = self._fastest_ns = timeout_ns
-        self.until_ns = 0
+        self.until_ns = self._measured_ns = 0
         self.window_bytes = WINDOW_BYTES_MIN
+
+    def reset(self, now: int = FAR_NS) -> None:
+        """Begin again with the smallest window, unless the present one is still justified at this time."""
+        if now > self._measured_ns + VALID_NS:
+            self.window_bytes, self._fastest_ns = WINDOW_BYTES_MIN, self._timeout_ns
 
     def answered(self) -> None:
         """Record that the cluster has answered a request."""
@@ -46,14 +57,14 @@ class Pace:
     def committed(self, sent_ns: int, in_flight_bytes: int) -> None:
         """Record the commit of a proposal, and adapt the window. It was first sent at this time, with this much in flight."""
         self.answered()
-        latency_ns = max(1, self._now_ns() - sent_ns)
+        now = self._now_ns()
+        latency_ns = max(1, now - sent_ns)
         self._fastest_ns = min(self._fastest_ns, latency_ns)
         # The distance takes its part of the timeout with any window. Queues may take a third of the rest.
         target_ns = self._fastest_ns + (self._timeout_ns - self._fastest_ns) // 3
         fitting_bytes = min(
             in_flight_bytes * target_ns // latency_ns, GROWTH_MAX * in_flight_bytes, WINDOW_BYTES_MAX
         )
-        # Only a slow answer shrinks the window. A quick one for a few bytes does not show that more would be slow.
-        self.window_bytes = max(
-            fitting_bytes, WINDOW_BYTES_MIN if latency_ns > target_ns else self.window_bytes
-        )
+        # A quick answer for a few bytes does not show that more would be slow, so a justified window stays.
+        if latency_ns > target_ns or fitting_bytes >= self.window_bytes or now > self._measured_ns + VALID_NS:
+            self.window_bytes, self._measured_ns = max(fitting_bytes, WINDOW_BYTES_MIN), now

@@ -80,9 +80,10 @@ def test_votes_and_heartbeats_stay_datagrams_with_a_long_envelope(monkeypatch):
 def test_entries_keep_their_order_and_are_streamed_once_on_a_slow_link():
     async def scenario(world):
         _, follower, _ = await with_working_streams(world)
-        impair(world, bytes_per_s=100_000)
+        impair(world, bytes_per_s=30_000)
         datagrams, streamed = record_datagrams(world), record_streams(world)
         await asyncio.gather(follower.running.append([bytes(44_000)]), follower.running.append([b"short"]))
+        assert max(map(len, datagrams)) <= PACKET_BYTES_MAX, "a slow stream has not stalled"
         messages = [decode_datagram(data).message() for data in datagrams]
         assert not any(isinstance(each, AppendRejected | ProposeRejected) for each in messages)
         assert sum(len(data) for data in streamed if b"AppendEntries" in data) < 2 * DATAGRAM_BYTES_MAX

@@ -40,11 +40,10 @@ def test_window_grows_on_a_distant_link():
         leader, *_ = await started(world)
         writer = Writer(world, paced(leader), 50_000)
         await writer.write(200)
-        await world.sleep(10)
         await writer.write()
         await writer.write(60)
         assert writer.seconds[0] < 1
-        assert writer.seconds[2] < 0.15, "a pause does not shrink the window"
+        assert writer.seconds[2] < 0.15, "a small request does not shrink the window"
 
     run(scenario, "tcp", segment_bytes=1 << 20)
 
@@ -57,6 +56,24 @@ def test_producers_share_the_slowest_links(producers, bytes_per_s):
         await asyncio.gather(*(Writer(world, paced(host), 1_000).write(300) for host in hosts[-producers:]))
 
     run(scenario, "tcp")
+
+
+@pytest.mark.parametrize("meanwhile", ["pause", "small writes", "other leader"])
+def test_outdated_window_is_not_used(meanwhile):
+    async def scenario(world):
+        leader, follower, _ = await started(world)
+        writer = Writer(world, paced(leader), 10_000)
+        await writer.write(100)
+        if meanwhile == "other leader":
+            await leader.running.transfer(follower.id)
+        else:
+            for _ in range(5):
+                await writer.write(meanwhile == "small writes")
+                await world.sleep(0.3)
+        impair(world, bytes_per_s=50_000)
+        await writer.write(100)
+
+    run(scenario, "tcp", segment_bytes=1 << 20)
 
 
 def test_conditions_that_each_need_a_round_trip_are_all_answered():
