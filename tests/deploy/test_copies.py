@@ -49,7 +49,7 @@ def test_host_with_the_file_copies_each_night_and_fails_with_restic(desk, tmp_pa
 EXPANDED = [
     *("k7$Vq2", '"k7$Vq2"', "$Vq2", "k7$9Vq2", "k7$$Vq2", "k7$#Vq2", "k7$@Vq2", "k7${Vq2}", "${k7}Vq2"),
     *("'k7'$Vq2", '"k 7$Vq2"', "\"k'7$Vq2'\"", '"k(7"$Vq2', r"k\$7$Vq2", r"k7\\$Vq2", r"k7\Vq2"),
-    *("k7`:`Vq2", "k7$(:)Vq2", "~/Vq2"),
+    *("k7`:`Vq2", "k7$(:)Vq2", "~/Vq2", r"k7\%Vq2", "k7$'Vq2'", "k7:~/Vq2", "k7;#Vq2", "k7&Vq2"),
 ]
 INTENDED = [
     *("'k7$Vq2'", r"k7\$Vq2", r'"k7\$Vq2"', r'"k7\Vq2"', r"'it'\''s$a'", '"two words"', "a!b^c#d~/"),
