@@ -94,7 +94,18 @@ def test_class_that_has_not_built_the_tables_is_refused(restore, file_of, kind):
 
 
 @pytest.mark.parametrize(
-    "case", ["alone", "renamed", "without WAL", "half replaced", "marked", "set aside", "quarantined"]
+    "case",
+    [
+        "alone",
+        "renamed",
+        "without WAL",
+        "half replaced",
+        "marked",
+        "set aside",
+        "quarantined",
+        "linked",
+        "damaged mark",
+    ],
 )
 def test_file_that_may_be_wrong_is_refused(tmp_path, restore, file_of, start, case):
     kind = machine_of(SIMPLE)
@@ -117,11 +128,22 @@ def test_file_that_may_be_wrong_is_refused(tmp_path, restore, file_of, start, ca
             mark_as_wrong(file)
             set_aside_if_wrong(file)
             file = file.parent / "former" / file.name
-        case "quarantined":
+        case "quarantined" | "linked":
             AuditFile(RealDisk(str(tmp_path / "old"))).update(quarantine="the table t differs")
             words = "wrong"
+            if case == "linked":
+                (tmp_path / "machine").symlink_to(file.parent)
+                file = tmp_path / "machine" / file.name
+        case "damaged mark":
+            (tmp_path / "old/AUDIT").write_text("damaged")
+            words = "delete that file"
     (problem,) = restore(file, kind)["problems"]
     assert words in problem
+
+
+def test_folder_without_its_data_directory_gets_a_warning(restore, file_of):
+    report = restore(file_of(kind := machine_of(SIMPLE)), kind)
+    assert any("quarantine" in each for each in report["warnings"])
 
 
 def test_folder_may_be_a_link_to_another_disk(tmp_path, restore, file_of):

@@ -175,9 +175,8 @@ class WriteAheadLog:
         return found.recovered()
 
     def _lost(self) -> StorageError:
-        return StorageError(
-            self._disk.path, None, f"all segments of the log are missing: find them, or {REPLACE_NODE}"
-        )
+        remedy = f"find them, or {REPLACE_NODE}; if no member has a log, first see `totora restore --help`"
+        return StorageError(self._disk.path, None, f"all segments of the log are missing: {remedy}")
 
     def _create(self, kept: Kept | None) -> Recovered:
         recovered = self._empty(kept)

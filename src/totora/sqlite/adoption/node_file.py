@@ -5,6 +5,7 @@ from __future__ import annotations
 import sqlite3
 from pathlib import Path
 
+from ...errors import ConfigurationError
 from ...raft.storage.audit import AUDIT, AuditFile
 from ...raft.system.disk import RealDisk
 from ...raft.system.machine_directory import MACHINE_DIRECTORY
@@ -21,6 +22,12 @@ def position_of_node(source: sqlite3.Connection) -> Position | None:
     return OwnTables(source).position() if source.execute(sql).fetchall() else None
 
 
+def audited_directories(file: Path) -> list[Path]:
+    """Return the data directories above this file that can record a quarantine. With links, it can have two."""
+    directories = file.absolute().parent.parent, file.resolve().parent.parent
+    return [data for data in directories if (data / AUDIT).is_file()]
+
+
 def refusal_of_node_file(file: Path, position: Position, scripts: Scripts) -> str | None:
     """Return why no cluster may start from this file of a node, or None."""
     # A link to the folder is not resolved, because on another disk the folder may have another name.
@@ -32,8 +39,12 @@ def refusal_of_node_file(file: Path, position: Position, scripts: Scripts) -> st
             "this database of a node may lack its WAL, or may have been set aside: "
             f"give {MACHINE_DIRECTORY}/{FILE_NAME} in a copy of the node's whole data directory"
         )
-    data = path.parent.parent
-    is_quarantined = (data / AUDIT).is_file() and AuditFile(RealDisk(str(data))).stored.quarantine
+    try:
+        is_quarantined = any(
+            AuditFile(RealDisk(str(data))).stored.quarantine for data in audited_directories(file)
+        )
+    except ConfigurationError:  # Its own advice needs a node that can start.
+        return f"the damaged file {AUDIT} may have marked this database as wrong: use another, or delete that file"
     if is_marked_as_wrong(path) or is_quarantined:
         return "its node has marked this database as wrong: use that of another node, or a backup"
     # `DatabaseFile.settle` may have removed the WAL already.
