@@ -17,6 +17,7 @@ TRAITS = {
     "unchecked": {"is_trusted": False},
     "diverged": {"is_trusted": False, "diverged": "it differs"},
     "quarantined": {"is_quarantined": True},
+    "classes": {"provenance": None},
     "gone": {},
     **{f"doubt-{index}": {"data": DataReport(index - 1, None, 0, 0, "")} for index in (5, 10, 11, 15)},
 }
@@ -43,6 +44,10 @@ new-command | doubt-10 | doubt-10 gone | best
 - | other doubt-11 | absent | copy
 - | other | comparing gone | copy
 new-command | doubt-10 | other | copy
+- | classes | absent | copy
+calls-wait | other classes | absent | copy
+calls-wait | classes | absent | wait
+calls-wait new-command | doubt-10 | absent | wait
 - | same doubt-10 | absent | wait
 - | other doubt-10 | absent | wait
 - | doubt-10 | doubt-10 gone | wait
@@ -68,17 +73,28 @@ def test_outcome_of_a_doubt(row):
     connected = [id for id, traits in enumerate(members, 2) if not {"absent", "gone"} & set(traits)]
     views = [] if "uncompared" in own else [VIEW]
     outcome = weigh_doubt(
-        10, views, reports, connected, lacks_member=len(connected) < 2, has_new_command="new-command" in own
+        10,
+        views,
+        reports,
+        connected,
+        lacks_member=len(connected) < 2,
+        is_served="calls-wait" not in own,
+        has_new_command="new-command" in own,
     )
     assert [str(each) for each in outcome if each] == expected
 
 
 def test_only_member_has_the_best_state():
-    assert weigh_doubt(10, [], {}, [], lacks_member=False, has_new_command=False).kind == "best"
+    assert (
+        weigh_doubt(10, [], {}, [], lacks_member=False, is_served=True, has_new_command=False).kind == "best"
+    )
 
 
 @pytest.mark.parametrize(("checksum", "kind"), [(0, "confirmed"), (3, "copy")])
 def test_classes_are_compared_by_their_difference_from_the_leader(checksum, kind):
     reports = {2: replace(ORIGINAL, views=(StateView(20, checksum, False, 19),))}
     views = [StateView(20, 0, True, 19)]
-    assert weigh_doubt(10, views, reports, [2], lacks_member=False, has_new_command=False).kind == kind
+    assert (
+        weigh_doubt(10, views, reports, [2], lacks_member=False, is_served=True, has_new_command=False).kind
+        == kind
+    )

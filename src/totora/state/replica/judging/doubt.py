@@ -34,6 +34,7 @@ def weigh_doubt(
     connected: Collection[NodeId],
     *,
     lacks_member: bool,
+    is_served: bool,
     has_new_command: bool,
 ) -> Outcome:
     """Decide about a state whose commands from `index` on are in doubt.
@@ -41,7 +42,8 @@ def weigh_doubt(
     views: the node's comparisons of its whole state since the replay.
     reports: the last report of each other member, also if it is no longer connected.
     lacks_member: some member is not connected.
-    has_new_command: the node serves, and has executed a command for the first time.
+    is_served: calls no longer wait for the outcome.
+    has_new_command: the node has executed a command for the first time.
     """
     usable = {id: each for id, each in reports.items() if not each.is_quarantined}
     if not (better := better_members(usable, index)):
@@ -49,7 +51,7 @@ def weigh_doubt(
         # that member can only replay what this state has acknowledged.
         knows_all = not lacks_member and all(each.applied_index >= index for each in usable.values())
         has_heard = reports.keys() >= set(connected)
-        return Outcome("best" if has_heard and (knows_all or has_new_command) else "wait")
+        return Outcome("best" if has_heard and (knows_all or (is_served and has_new_command)) else "wait")
 
     present = {id: each for id, each in better.items() if id in connected}
     sources = sorted(most_original({id: each for id, each in present.items() if each.is_trusted}))
@@ -61,10 +63,17 @@ def weigh_doubt(
             return Outcome("wait") if is_flagged(reports[id]) else Outcome("confirmed", id)
     # A member that has yet to reach the comparison may still confirm the state, which saves the copy.
     first_index = min(view.index for view in views)
-    is_early = any(
-        each.provenance and each.provenance.judged_index < first_index for each in present.values()
-    )
-    return Outcome("wait" if is_early else "copy")
+    judged = (_judged_index(each, is_served=is_served) for each in present.values())
+    return Outcome("wait" if min(judged) < first_index else "copy")
+
+
+def _judged_index(report: StateReport, *, is_served: bool) -> LogIndex:
+    """Return the entry up to which no further comparison of this member is awaited."""
+    if report.provenance is not None:
+        return report.provenance.judged_index
+    # A member with transactional classes does not say whether it is still comparing, or has skipped the comparison.
+    # So it is awaited only as long as calls wait, or the doubt might never end.
+    return report.applied_index if is_served else max((view.index for view in report.views), default=0)
 
 
 def _states(views: Collection[StateView]) -> set[tuple[LogIndex, int]]:
