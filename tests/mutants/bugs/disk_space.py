@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
+from totora.raft.core import transfer
 from totora.raft.node.health.handover import Handover
 
 __all__ = ["BUGS"]
@@ -14,14 +15,14 @@ BUGS: Final = (
         "successor_without_a_majority",
         "A majority has at least as much free space as the successor of a full leader.",
         "design/disk-space.md",
-        [(Handover._successor_with_room, " and is_safe(peer)", " and (is_safe(peer) or True)")],
+        [(Handover._safe_successors, " and is_safe(peer)", " and (is_safe(peer) or True)")],
         tests=["test_room_from_before_the_refusal_does_not_count"],
     ),
     Bug(
-        "priority_of_a_full_node",
-        "A node with a full disk does not use its priority.",
+        "priority_beside_a_full_node",
+        "While a voter is full, a priority moves the leadership only to a safe successor.",
         "design/disk-space.md",
-        [(Handover._report_to, " or self._space.is_full", "")],
-        tests=["test_preferred_node_leads_except_while_it_is_full"],
+        [(transfer.successor, "is_urgent or ", "True or ")],
+        tests=["test_priorities_stop_no_majority_while_a_voter_is_full"],
     ),
 )

@@ -58,6 +58,14 @@ def test_full_temporary_directories_are_named_and_stop_no_node(kind, statement, 
     play("temporary_directories_fill", tmp_path, kind, statement)
 
 
+def test_temporary_directories_without_inodes_stop_no_follower(tmp_path):
+    play("temporary_inodes_run_out", tmp_path, "sql", "")
+
+
+def test_sort_leaves_the_reserve_and_returns_to_the_directory_of_the_host(tmp_path):
+    play("sort_exceeds_both_directories", tmp_path, "sql", "")
+
+
 @pytest.mark.parametrize("free_mib", ["1", "18"])
 def test_follower_repeats_an_entry_that_exceeds_its_temporary_directory(free_mib, tmp_path):
     play("followers_lack_temporary_space", tmp_path, "sql", free_mib)
