@@ -7,21 +7,12 @@ Each round has new clusters of three nodes. Prints one JSON line for each round 
 
 from __future__ import annotations
 
-from typing import Final
-
-from bench.harness.loads import Load, measure
+from bench.harness.loads import measure
+from bench.harness.log_loads import APPEND, APPLY, ASYNC_FOR, FOR, ONE_WATCH, QUERY, WATCHES
 from bench.harness.options import argument_parser
 from bench.systems.totora import Totora
 
-__all__ = ["APPEND", "APPLY", "ASYNC_FOR", "FOR", "ONE_WATCH", "QUERY", "WATCHES", "main"]
-
-APPEND: Final = Load("node", 16, 1024)
-APPLY: Final = Load("machine", 16, 1024)
-QUERY: Final = Load("machine reads", 16, 1024)
-ASYNC_FOR: Final = Load("async for", 16, 1)
-FOR: Final = Load("for", 16, 1)
-ONE_WATCH: Final = Load("watches", 16, 1, watches=1)
-WATCHES: Final = Load("watches", 16, 1, watches=1_000)
+__all__ = ["main"]
 
 
 def main(arguments: list[str] | None = None) -> None:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from bench.cases.log_uses import APPEND, APPLY, ASYNC_FOR, FOR, ONE_WATCH, QUERY, WATCHES
 from bench.harness.loads import Load
+from bench.harness.log_loads import APPEND, APPLY, ASYNC_FOR, FOR, ONE_WATCH, QUERY, WATCHES
 from bench.report.markdown import paragraph, table
 from bench.report.results import Results, Samples
 

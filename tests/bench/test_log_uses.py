@@ -6,7 +6,8 @@ import json
 import pytest
 
 from bench.cases import compare
-from bench.cases.log_uses import APPEND, ASYNC_FOR, FOR, main
+from bench.cases.log_uses import main
+from bench.harness.log_loads import APPEND, ASYNC_FOR, FOR
 from bench.harness.readers import watching
 from bench.harness.worker import load
 from bench.report.log_uses import RATIOS, ROWS, log_uses
