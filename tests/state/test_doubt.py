@@ -59,6 +59,14 @@ calls-wait new-command | doubt-10 | absent | wait
 uncompared | other | other | wait
 new-command | doubt-10 | silent | wait
 new-command | doubt-10 | other gone | wait
+new-command follows-2 | doubt-10 | absent | wait
+new-command follows-2 | same doubt-15 | absent | wait
+new-command follows-2 | same | absent | confirmed 2
+new-command follows-2 | doubt-10 gone | absent | best
+new-command follows-2 | diverged | absent | best
+new-command | same doubt-15 | absent | best
+new-command | same doubt-15 | silent | wait
+new-command | same doubt-15 | other gone | wait
 """
 
 
@@ -80,6 +88,7 @@ def test_outcome_of_a_doubt(row):
         lacks_member=len(connected) < 2,
         is_served="calls-wait" not in own,
         has_new_command="new-command" in own,
+        leader=2 if "follows-2" in own else 1,
     )
     assert [str(each) for each in outcome if each] == expected
 

@@ -36,6 +36,7 @@ def weigh_doubt(
     lacks_member: bool,
     is_served: bool,
     has_new_command: bool,
+    leader: NodeId | None = None,
 ) -> Outcome:
     """Decide about a state whose commands from `index` on are in doubt.
 
@@ -46,12 +47,15 @@ def weigh_doubt(
     has_new_command: the node has executed a command for the first time.
     """
     usable = {id: each for id, each in reports.items() if not each.is_quarantined}
+    # A follower leaves the decision to its leader, because that may reach an original that the follower does not.
+    follows = any(id == leader and id in connected and not each.diverged for id, each in usable.items())
+    has_moved_on = is_served and has_new_command and not follows
+    has_heard = reports.keys() >= set(connected)
     if not (better := better_members(usable, index)):
         # An absent or lagging member may have the original state. After a new command that no longer matters, because
         # that member can only replay what this state has acknowledged.
         knows_all = not lacks_member and all(each.applied_index >= index for each in usable.values())
-        has_heard = reports.keys() >= set(connected)
-        return Outcome("best" if has_heard and (knows_all or (is_served and has_new_command)) else "wait")
+        return Outcome("best" if has_heard and (knows_all or has_moved_on) else "wait")
 
     present = {id: each for id, each in better.items() if id in connected}
     sources = sorted(most_original({id: each for id, each in present.items() if each.is_trusted}))
@@ -59,8 +63,11 @@ def weigh_doubt(
         return Outcome("wait")
     for id in sources:
         if _states(views) & _states(reports[id].views):
-            # If that member is in doubt too, it confirms nothing, and a copy would change nothing.
-            return Outcome("wait") if is_flagged(reports[id]) else Outcome("confirmed", id)
+            if not is_flagged(reports[id]):
+                return Outcome("confirmed", id)
+            # That member is in doubt too, so it confirms nothing, and a copy would change nothing. A new command
+            # then ends the doubt here, or a leader and its more original follower would wait for each other.
+            return Outcome("best" if has_moved_on and has_heard and id in most_original(better) else "wait")
     # A member that has yet to reach the comparison may still confirm the state, which saves the copy.
     first_index = min(view.index for view in views)
     judged = (_judged_index(each, is_served=is_served) for each in present.values())
