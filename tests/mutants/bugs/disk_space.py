@@ -22,7 +22,7 @@ BUGS: Final = (
         "priority_beside_a_full_node",
         "While a voter is full, a priority moves the leadership only to a safe successor.",
         "design/disk-space.md",
-        [(transfer.successor, "is_urgent or ", "True or ")],
+        [(transfer.prefer, "not in state.unsafe_successors", "not in ()")],
         tests=["test_priorities_stop_no_majority_while_a_voter_is_full"],
     ),
 )

@@ -413,6 +413,15 @@ def test_learner_priority_is_ignored() -> None:
         assert c.leader(1).transfer is None
 
 
+def test_priority_of_an_unsafe_successor_does_not_count():
+    c = preferring({3: 9})
+    for unsafe, leader in ({3}, 1), ({2}, 3):
+        c.step(1, ev.SpaceChanged(frozenset(unsafe)))
+        for _ in range(50):
+            c.advance(100)
+        assert c.leaders() == [leader]
+
+
 def test_priority_counts_only_after_the_log_is_applied():
     c = preferring({3: 9})
     for applied_index, leader in (0, 1), (None, 3):

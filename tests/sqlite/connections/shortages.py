@@ -14,7 +14,6 @@ import subprocess
 import sys
 import threading
 from ast import literal_eval
-from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
@@ -37,7 +36,6 @@ ROWS = (
 UPDATE = "UPDATE counters SET n = n + 1"
 """SQLite needs a temporary file to be able to undo this statement."""
 SORT = "SELECT count(*) FROM (SELECT DISTINCT rowid + 1, hex(hex(hex(hex(hex(padding))))) FROM counters)"
-HUGE_SORT = f"SELECT count(*) FROM ({ROWS.format(400_000)} ORDER BY -i LIMIT -1 OFFSET 1)"
 
 
 class Last:
@@ -218,45 +216,27 @@ class Cluster(ExitStack):
         work = partial(self.writer.sql, {"update": UPDATE, "sort": SORT}[statement])
         error = error_of(work)
         assert any(str(host.temporary) in error for host in self.hosts.values())
-        if self.kind == "old_sql":
-            for _ in range(6):  # A handover would stop the followers.
-                threading.Event().wait(1)
-                assert error_of(work)
-        else:
-            repeat_until_done(work)
+        for _ in range(6):  # A leader that used another directory could stop the followers.
+            threading.Event().wait(1)
+            assert error_of(work)
+        for host in self.hosts.values():
+            leave_free(host.system, 30 * MIB)
+        work()
         self.leader()
 
-    def temporary_inodes_run_out(self, _):
-        leader = self.leader()
-        for host in self.hosts.values():
-            found = os.statvfs(host.system)
-            remount(host.system, f"nr_inodes={found.f_files - found.f_ffree}")
-        error = error_of(partial(self.writer.sql, UPDATE))
+    def temporary_directory_of_leader_fills(self, lack):
+        """The former leader applies the statement that it has refused."""
+        leader, update = self.leader(), partial(self.writer.sql, UPDATE)
+        if lack == "inodes":
+            found = os.statvfs(leader.system)
+            remount(leader.system, f"nr_inodes={found.f_files - found.f_ffree}")
+        else:
+            leave_free(leader.system, 0)
+        error = error_of(update)
         assert str(leader.temporary) in error
         assert str(leader.disk) in error
-        self.writer.sql(UPDATE)
-        self.leader()
-
-    def sort_exceeds_both_directories(self, _):
-        self.temporary_directories_fill("update")
-        sort, hosts = partial(self.writer.sql, HUGE_SORT), self.hosts.values()
-        for host in hosts:
-            leave_free(host.disk, 150 * MIB)
-        with ThreadPoolExecutor(1) as pool:
-            error = pool.submit(error_of, sort)
-            while not wait([error], 0.001).done:
-                assert min(shutil.disk_usage(host.disk).free for host in hosts) > 10 * MIB
-        assert any(str(host.disk) in error.result() for host in hosts)
-        for host in hosts:
-            leave_free(host.system, 20 * MIB)
-
-        def names_host():
-            error = error_of(sort)
-            return any(str(host.temporary) in error for host in hosts)
-
-        eventually_in_thread("the host's directory is used again", names_host, every_s=0.5)
-        self.writer.sql(UPDATE)
-        self.leader()
+        repeat_until_done(update)
+        assert self.leader() is not leader
 
     def followers_lack_temporary_space(self, free_mib):
         """The statement fills the directory, and frees it again when it fails."""

@@ -58,12 +58,9 @@ def test_full_temporary_directories_are_named_and_stop_no_node(kind, statement, 
     play("temporary_directories_fill", tmp_path, kind, statement)
 
 
-def test_temporary_directories_without_inodes_stop_no_follower(tmp_path):
-    play("temporary_inodes_run_out", tmp_path, "sql", "")
-
-
-def test_sort_leaves_the_reserve_and_returns_to_the_directory_of_the_host(tmp_path):
-    play("sort_exceeds_both_directories", tmp_path, "sql", "")
+@pytest.mark.parametrize("lack", ["bytes", "inodes"])
+def test_leader_with_a_full_temporary_directory_hands_over_and_keeps_running(lack, tmp_path):
+    play("temporary_directory_of_leader_fills", tmp_path, "sql", lack)
 
 
 @pytest.mark.parametrize("free_mib", ["1", "18"])

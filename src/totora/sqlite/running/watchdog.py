@@ -9,28 +9,17 @@ from __future__ import annotations
 import sqlite3
 import threading
 from collections.abc import Callable
-from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
-from ...raft.storage.room import FLOOR_BYTES
-from ...raft.system.files import free_bytes
 from ...raft.system.native_threads import new_thread
-from ..disk.temporary_files import TEMPORARY_FILES
 
 CHECK_INTERVAL_S: Final = 0.05
-GUARD_S: Final = 0.005
-"""The interval of the checks while temporary files are in a data directory. SQLite has no limit for their size."""
-
-KEPT_BYTES: Final = 100 << 20
-"""What a query must leave in a data directory: the largest reserve, and room for its writes between two checks."""
 
 
 class Watchdog:
     """Interrupts a connection once nobody waits for its query. Its thread runs only while there are queries.
 
     has_interrupted: whether the current query was interrupted.
-    filled: the data directory whose reserve the current query was about to take, or None.
     """
 
     def __init__(self, connection: sqlite3.Connection) -> None:
@@ -48,17 +37,6 @@ class Watchdog:
         self._thread: threading.Thread | None = None
         self._closed = threading.Event()
         self.has_interrupted = False
-        self.filled: Path | None = None
-        self._guarded: tuple[Path, int] | None = None
-        """The data directory with the current query's temporary files, and the free bytes that it must leave."""
-
-    def guard_reserve(self, directory: Path) -> None:
-        """Interrupt the current query, until `end_query`, before its temporary files take this directory's reserve."""
-        if self._guarded is None:
-            with suppress(OSError):  # The store reports a disk that fails.
-                # Queries that take no space must still work on a full disk.
-                self._guarded = directory, min(KEPT_BYTES, free_bytes(str(directory)) - FLOOR_BYTES)
-            self.begin_query(self._is_abandoned or bool)
 
     def begin_query(self, is_abandoned: Callable[[], bool]) -> None:
         with self._lock:
@@ -76,7 +54,7 @@ class Watchdog:
         SQLite forgets an interruption as soon as all cursors are closed.
         """
         with self._lock:
-            self._is_abandoned = self._guarded = self.filled = None
+            self._is_abandoned = None
             has_interrupted, self.has_interrupted = self.has_interrupted, False
         return has_interrupted
 
@@ -86,18 +64,13 @@ class Watchdog:
             self._thread.join()
 
     def _watch(self) -> None:
-        while not self._closed.wait(GUARD_S if self._guarded or TEMPORARY_FILES.chosen else CHECK_INTERVAL_S):
-            if self._guarded:
-                TEMPORARY_FILES.review()  # Nothing else does this for a machine with `apply`.
+        while not self._closed.wait(CHECK_INTERVAL_S):
             with self._lock:
                 if self._is_abandoned is None and not self._was_used:
                     self._is_watching = False
                     return
                 self._was_used = False
-                with suppress(OSError):
-                    if self._guarded and free_bytes(str(self._guarded[0])) < self._guarded[1]:
-                        self.filled = self._guarded[0]
                 # Interrupt at every check, because an interruption that comes just before a statement has no effect.
-                if self.filled or (self._is_abandoned is not None and self._is_abandoned()):
+                if self._is_abandoned is not None and self._is_abandoned():
                     self.has_interrupted = True
                     self._connection.interrupt()
