@@ -145,6 +145,9 @@ def test_removed_node_reports_removal_and_does_not_disrupt(settings: Settings) -
         message = f"node {gone.id} was removed from the cluster: stop it, or add it again"
         await world.until(lambda: gone.running.status().why == message)
         assert gone.running.status().member is None
+        await world.sleep(
+            3
+        )  # Until a link over UDP times out, a request may still be sent, with an unknown outcome.
         with pytest.raises(Unavailable, match="was removed from the cluster"):
             await gone.running.propose("x", timeout_s=1)
         term = leader.running.status().term
