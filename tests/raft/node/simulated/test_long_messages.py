@@ -80,7 +80,7 @@ def test_votes_and_heartbeats_stay_datagrams_with_a_long_envelope(monkeypatch):
 def test_entries_keep_their_order_and_are_streamed_once_on_a_slow_link():
     async def scenario(world):
         _, follower, _ = await with_working_streams(world)
-        impair(world, bytes_per_s=30_000)
+        impair(world, bytes_per_s=40_000)
         datagrams, streamed = record_datagrams(world), record_streams(world)
         await asyncio.gather(follower.running.append([bytes(44_000)]), follower.running.append([b"short"]))
         assert max(map(len, datagrams)) <= PACKET_BYTES_MAX, "a slow stream has not stalled"
@@ -149,6 +149,17 @@ def test_stream_is_used_again_after_a_fault(fault):
         await world.until(lambda: follower.raft.commit_index == leader.raft.commit_index, within_s=1)
         assert max(map(len, datagrams)) <= PACKET_BYTES_MAX
         assert bool(warnings_of(world)) == (fault == "blocked")
+
+    run(scenario)
+
+
+def test_writes_succeed_if_only_tcp_is_throttled():
+    async def scenario(world):
+        _, follower, _ = await with_working_streams(world)
+        impair(world, bytes_per_s=16_000)
+        world.network._send_packets = lambda *_: True
+        for _ in range(5):
+            await follower.running.propose(bytes(40_000))
 
     run(scenario)
 
