@@ -62,7 +62,7 @@ new-command | doubt-10 | other gone | wait
 new-command follows-2 | doubt-10 | absent | wait
 new-command follows-2 | same doubt-15 | absent | wait
 new-command follows-2 | same | absent | confirmed 2
-new-command follows-2 | doubt-10 gone | absent | best
+new-command follows-2 | doubt-10 gone | absent | wait
 new-command follows-2 | diverged | absent | best
 new-command | same doubt-15 | absent | best
 new-command | same doubt-15 | silent | wait

@@ -48,7 +48,7 @@ def weigh_doubt(
     """
     usable = {id: each for id, each in reports.items() if not each.is_quarantined}
     # A follower leaves the decision to its leader, because that may reach an original that the follower does not.
-    follows = any(id == leader and id in connected and not each.diverged for id, each in usable.items())
+    follows = any(id == leader and not each.diverged for id, each in usable.items())
     has_moved_on = is_served and has_new_command and not follows
     has_heard = reports.keys() >= set(connected)
     if not (better := better_members(usable, index)):
