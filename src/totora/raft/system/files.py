@@ -17,7 +17,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory, gettempdir
 from typing import Final
 
-from ..storage.memory import ENDLESS_BYTES
+from ...types import ENDLESS_BYTES
 from .platforms import IS_POSIX
 
 __all__ = [
