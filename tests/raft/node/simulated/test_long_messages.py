@@ -153,7 +153,10 @@ def test_stream_is_used_again_after_a_fault(fault):
     run(scenario)
 
 
-def test_writes_succeed_if_only_tcp_is_throttled():
+def test_writes_succeed_if_only_tcp_is_throttled(monkeypatch):
+    # A real stream delivers single packets. The simulator's larger parts would each take a second here.
+    monkeypatch.setattr("totora.sim.env.network.SEGMENT_BYTES", 1_400)
+
     async def scenario(world):
         _, follower, _ = await with_working_streams(world)
         impair(world, bytes_per_s=16_000)
