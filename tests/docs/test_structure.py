@@ -24,7 +24,8 @@ def with_descendants(page):
 
 def test_sidebar_has_few_parts_and_each_page_once():
     assert len(children(DOCS / "index.md")) <= 9
-    assert sorted(with_descendants(DOCS / "index.md")) == sorted(DOCS.rglob("*.md"))
+    former = DOCS / "reference/testing.md"  # It only leads from its old addresses to the guide.
+    assert sorted([*with_descendants(DOCS / "index.md"), former]) == sorted(DOCS.rglob("*.md"))
 
 
 def test_readme_is_a_short_front_page():
