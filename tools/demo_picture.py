@@ -1,6 +1,9 @@
 """Create the picture in the README, which shows the output of `totora demo` in a terminal.
 
 python tools/demo_picture.py          writes docs/demo.svg
+
+It comes from a real run, but leaves out all times and rates. Those of one run would differ from the figures of `make bench` on
+the same page.
 """
 
 from __future__ import annotations
@@ -9,6 +12,7 @@ import io
 import re
 import subprocess
 import sys
+import textwrap
 from pathlib import Path
 from typing import Final
 
@@ -17,12 +21,17 @@ from rich.text import Text
 
 ROOT: Final = Path(__file__).parents[1]
 
+COLUMNS: Final = 76
+"""The picture is scaled to the width of the page, so longer lines would make its text smaller."""
+
+EVENT: Final = re.compile(r"^ *[\d.]+ s  (\S.*)", re.MULTILINE)
+DURATION: Final = re.compile(r"[:,] [a-z ]*[\d.]+ m?s\b.*")
+
 STYLES: Final = {
-    r"^ *\d+\.\d\d s": "dim",
     "✓": "bold green",
     "✗ kill -9.*dead": "bold red",
-    r"first answer \d+ ms after the kill": "bold green",
-    "no acknowledged line.*": "bold green",
+    r"node \d took over": "bold green",
+    r"(?s)no\s+acknowledged.*": "bold green",
 }
 
 FONT: Final = 'ui-monospace, Menlo, Consolas, "DejaVu Sans Mono", monospace'
@@ -38,7 +47,7 @@ FORMAT: Final = """\
 {lines}
 </defs>
 <rect width="{width}" height="{height}" rx="8" fill="#16181d"/>
-<g transform="translate(12, 12)">
+<g transform="translate(16, 22)">
 {backgrounds}
 <g class="{unique_id}-matrix" xml:space="preserve">{matrix}</g>
 </g>
@@ -46,14 +55,19 @@ FORMAT: Final = """\
 """.replace("FONT", FONT)
 
 
+def run_demo(*options: str) -> list[str]:
+    """Run the demo, and return the lines of its events without their times."""
+    command = [sys.executable, "-m", "totora.cli", "demo", *options]
+    ended = subprocess.run(command, cwd=ROOT, capture_output=True, encoding="utf-8", check=True)
+    return [DURATION.sub("", event) for event in EVENT.findall(ended.stdout)]
+
+
 def main() -> None:
-    ended = subprocess.run(
-        [sys.executable, "-m", "totora.cli", "demo"], cwd=ROOT, capture_output=True, text=True, check=True
-    )
-    text = Text("$ make demo\n" + ended.stdout.rstrip())
+    lines = [textwrap.fill(line, COLUMNS, subsequent_indent="  ") for line in run_demo()]
+    text = Text("\n".join(["$ totora demo", *lines]))
     for pattern, style in STYLES.items():
         text.highlight_regex(re.compile(pattern, re.MULTILINE), style)
-    console = Console(record=True, width=max(map(len, text.plain.splitlines())) + 2, file=io.StringIO())
+    console = Console(record=True, width=COLUMNS + 1, file=io.StringIO())
     console.print(text)
     (ROOT / "docs/demo.svg").write_text(console.export_svg(title="", code_format=FORMAT, unique_id="demo"))
 

@@ -25,6 +25,7 @@ __all__ = [
 BUSY: Final = str(Load("node", 16, 1024))
 ONE_CALLER: Final = str(Load("node", 16, 1))
 MIX: Final = "answers {} mixed reads and writes per second"
+BOOKINGS: Final = "commits {} transactions per second, each with a read, an update and an insert"
 LIBRARIES: Final = ("etcd's raft", "hashicorp/raft", "PySyncObj")
 AFTER_POWER_FAILURE: Final = "If a host loses power, the others wait for the election timeout of 1 to 2 s."
 ON_SQLITE: Final = {"rqlite": "rqlite answers {}", "dqlite": "dqlite answers {} with weaker reads"}
@@ -158,10 +159,12 @@ def opening(results: Results) -> str:
 def headline(results: Results) -> str:
     """The main figures for the README."""
     _, failover, sqlite, _ = main_figures(results)
+    booked = results["tickets"].samples("per_s", system="connection", call="book")
     items = _items(
         _log(results, "The log"),
-        _sentence(failover.own, "Failover", "takes {} ms after `kill -9`", f". {AFTER_POWER_FAILURE}"),
+        _sentence(booked, "SQLAlchemy", BOOKINGS),
         _sentence(sqlite.own, "A shop with SQLite methods", MIX),
+        _sentence(failover.own, "Failover", "takes {} ms after `kill -9`", f". {AFTER_POWER_FAILURE}"),
     )
     method = (
         "`make bench` measures [these figures](docs/performance.md). Three nodes sync every write to disk, "

@@ -97,6 +97,7 @@ def test_comparison_has_the_rate_of_a_connection():
     lines = [{"system": name, "call": "book", "per_s": [rate]} for name, rate in rates.items()]
     results.cases["tickets"] = Case(lines=lines)
     assert "SQLAlchemy | 40.0 | 150 |  |  |" in databases(results)
+    assert items_of(headline(results))[1].startswith("SQLAlchemy commits 40.0 transactions per second")
 
 
 def test_bars_are_proportional_to_the_figures():
