@@ -3,6 +3,8 @@
 import re
 from pathlib import Path
 
+import pytest
+
 from tests.machinery.headings import FENCE, anchors
 from tests.machinery.pages import ROOT
 
@@ -33,12 +35,31 @@ def test_readme_is_a_short_front_page():
 
 
 def test_published_addresses_still_exist():
-    """Each line of the file has a page of 0.11.0 to 0.13.0. The first pages, guide and reference also list anchors."""
+    """Each line of the file has a page of 0.11.0 to 0.13.0. The first pages, guide and reference also list anchors.
+
+    A design page lists the anchors that released sources name. All pages that released messages and scripts name are listed.
+    """
     missing = []
     for line in Path(__file__).with_name("addresses.txt").read_text().splitlines():
         page, *published = line.split()
         missing += [f"{page}#{name}" for name in set(published) - anchors(ROOT / page)]
     assert missing == []
+
+
+@pytest.mark.parametrize(
+    "page",
+    [
+        ROOT / "CHANGELOG.md",
+        *(DOCS / f"reference/{name}.md" for name in ("commands", "nodes", "state-machines")),
+    ],
+    ids=lambda page: page.name,
+)
+def test_addresses_of_moved_sections_lead_to_them(page):
+    """Their anchors stand together, above a paragraph that links to the page which has those sections now."""
+    ((spans, paragraph),) = re.findall(r"((?:<span .*\n){2,})\n((?:.+\n)+)", page.read_text())
+    (target,) = set(re.findall(r"\]\(([^#)]+)", paragraph))
+    moved = set(re.findall(r'id="([\w-]+)"', spans))
+    assert moved <= anchors(page.parent / target)
 
 
 def test_no_heading_is_left_only_for_its_address():
