@@ -25,7 +25,7 @@ class Transfer(msgspec.Struct, frozen=True, array_like=True, tag="transfer"):
     number: int | None = None
 
 
-class Balance(msgspec.Struct, frozen=True):
+class Balance(msgspec.Struct, frozen=True, tag="balance"):
     account: str
 
 

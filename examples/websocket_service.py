@@ -29,6 +29,12 @@ from totora.ports import Connection
 
 
 class Views:
+    """Counts the views of each page.
+
+    Its command is plain text, as in the logs that this example has already written. A second command must therefore
+    begin with "/", which no name of a page contains. In a new machine, use structs with tags instead, as bank.py does.
+    """
+
     def __init__(self) -> None:
         self.counts: dict[str, int] = {}
 
@@ -43,7 +49,9 @@ class Views:
         return iter([json.dumps(self.counts).encode()])
 
     def restore(self, parts: Iterator[bytes]) -> None:
-        self.counts = json.loads(b"".join(parts))
+        # A later release can save new fields in further parts, and still be taken back.
+        counts, *_ = parts
+        self.counts = json.loads(counts)
 
 
 def authorization() -> str:

@@ -1,5 +1,7 @@
 """Follows the pages on operation with the service of a state machine. A shell takes the place of systemd."""
 
+import re
+
 import pytest
 
 from support.ports import free_addresses
@@ -43,7 +45,8 @@ def test_machine_is_deployed_with_tls_gets_a_new_member_and_is_restored(tmp_path
             terminal.run(f"totora health {http[id]} --wait 60")
         assert terminal.run("python client.py") == "1\n"
         assert terminal.run("python stock_service.py") == "1\n", "a test has its own cluster"
-        assert terminal.run("totora call --timeout 60 --objects state:service query pear") == "1\n"
+        (call,) = re.findall(r"`as-service totora call (.* query .*?)`", guide("deployment"))
+        assert terminal.run(f"totora call --timeout 60 {call}") == "1\n"
 
         stop(2)
         list_nodes(1, 3, 4)
