@@ -134,7 +134,7 @@ def test_error_changes_no_file(words, damage, message):
 
 def test_missing_extra_is_named(monkeypatch):
     monkeypatch.setitem(sys.modules, "cryptography", None)
-    assert "pip install 'totora[certs]'" in invoke("certs", "client").output
+    assert "its extra `certs`" in invoke("certs", "client").output
 
 
 @pytest.mark.ci

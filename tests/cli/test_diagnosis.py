@@ -205,7 +205,7 @@ def test_stopped_and_slow_nodes_are_reported(nodes):
     assert diagnose(HEALTHY | {2: leader, 3: REFUSED}, nodes) == [
         "node 3: connection refused",
         slow[0],
-        "the cluster cannot lose another voter: start node 3 at 10.0.0.3:7000",
+        "the cluster cannot lose another voter: start node 3 at 10.0.0.3:7000, or check the network",
     ]
 
 

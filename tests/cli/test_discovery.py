@@ -53,7 +53,7 @@ def test_three_nodes_bootstrap_and_fourth_waits(cluster: Discovering) -> None:
     """Node 2 is killed and restarted while the nodes wait for node 3."""
     cluster.start(1, 2)
     host, port = cluster.addresses[3]
-    two = f"2 of 3 nodes are here (1, 2); {host}:{port}: no process listens there"
+    two = f"2 of 3 nodes are here (1, 2); {host}:{port}: connection refused"
     for id in (1, 2):
         waits_for(cluster, id, two)
     asked = totora("status", "--nodes", cluster.node_list)

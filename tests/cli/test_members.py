@@ -183,7 +183,10 @@ def test_replace_dead_member(tmp_path: Path) -> None:
             assert roles(cluster) == dict.fromkeys((*left, 4), "voter")
             absent = "{}:{}".format(*free_addresses(1)[1])
             _, progress = members(cluster, "add", "5", absent, "--learner")  # It is printed after a second.
-            assert progress in ("", f"node 5 does not answer at {absent}: is it started with --join?\n")
+            assert progress in (
+                "",
+                f"node 5 does not answer at {absent}: is it reachable, and started with --join?\n",
+            )
             assert roles(cluster)[5] == "learner"
             members(cluster, "remove", "5")
             members(cluster, "remove", str(left[0]))

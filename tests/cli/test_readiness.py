@@ -29,7 +29,8 @@ def test_node_becomes_ready_and_stops(tmp_path: Path) -> None:
         assert "this is not the --http address of a node" in wrong.failed()
     stopped = totora("health", http)
     assert (
-        stopped.failed() == f"totora health: {http}: nothing listens there: start the node with --http {http}"
+        stopped.failed()
+        == f"totora health: {http}: connection refused: check that the node runs with --http {http}"
     )
 
 
@@ -80,5 +81,5 @@ def test_encrypted_page_needs_certificates(tmp_path: Path) -> None:
             server.shutdown()
             thread.join()
     assert failed.endswith(
-        ": this is not the --http address of a node, or it needs --tls-cert, --tls-key and --tls-ca"
+        ", or this is not the --http address of a node, or it needs --tls-cert, --tls-key and --tls-ca"
     )

@@ -102,8 +102,7 @@ def test_wrong_cluster_kind_is_reported(tmp_path: Path) -> None:
         for words in (("kv", "get", "x"), ("lock", "x", "--", "true"), ("elect", "x", "--", "true")):
             refused = ask(logs, *words).failed()
             assert refused.endswith(
-                ": this cluster has no keys and no locks: start its nodes with totora serve, "
-                "or add totora.objects.Batteries to the objects of its service"
+                ": this cluster has no keys and no locks: start another cluster with totora serve"
             )
 
 

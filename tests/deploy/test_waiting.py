@@ -16,7 +16,7 @@ BUILDING = "the node is starting: it reads and checks its data"
 APPLYING = "2 entries are not executed yet"
 COMPARING = "the state is being compared with that of the other members"
 LEADERLESS = "no leader has answered since the start"
-DOWN = "nothing listens there"
+DOWN = "connection refused"
 
 
 @pytest.mark.parametrize(("asked", "trigger"), [(2, ""), (2, "restart of 2"), ("status", "")])

@@ -411,9 +411,9 @@ def test_bcrypt_needs_a_valid_cost_and_its_package(monkeypatch):
             passwords.Passwords(cost)
     stored = run(passwords.Passwords(4).hash("x"))
     monkeypatch.setitem(sys.modules, "bcrypt", None)
-    with pytest.raises(ConfigurationError, match="pip install"):
+    with pytest.raises(ConfigurationError, match="its extra `etcd`"):
         passwords.Passwords(4)
-    with pytest.raises(EtcdError, match="pip install"):
+    with pytest.raises(EtcdError, match="its extra `etcd`"):
         run(passwords.Passwords().check("x", stored))
 
 

@@ -11,11 +11,16 @@ from functools import lru_cache, partial
 from operator import length_hint
 from typing import Any, Final, NoReturn, TypeAlias
 
-import regex
 from django.db.backends.sqlite3 import _functions
 
 from ..sqlite.db.python_functions import Declaration
 from ..sqlite.running.checked import ROW_BYTES_MAX
+
+try:
+    import regex
+except ModuleNotFoundError as error:
+    error.add_note("Install totora with its extra `django`.")
+    raise
 
 _Function: TypeAlias = Callable[..., Any]
 

@@ -158,7 +158,8 @@ class _Code:
                 assert_never(missing.place)
 
     def _add_to_class(self, missing: Missing) -> None:
-        assert self._objects is not None, "only replicated objects have these declarations"
+        if self._objects is None:
+            return  # For a SQLite method, only the text of the conflict names the declaration.
         if missing.place == "command":
             self._declare(missing, *self._objects.command_line(missing.name))
         elif missing.place == "class":

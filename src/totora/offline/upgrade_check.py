@@ -158,7 +158,10 @@ def check_upgrade(
     if unchecked is _EXECUTED_AGAIN and isinstance(stored, LocalStored) and not stored.data.current_index:
         unchecked = None
     if unchecked is not None and not allow_unchecked:
-        raise ConfigurationError(f"the program starts, but {unchecked}")
+        raise ConfigurationError(
+            f"the program starts, but {unchecked}. To accept an unchecked state, "
+            "pass allow_unchecked=True (--allow-unchecked)"
+        )
     migrated_to = None
     if node._local_machine is not None:
         version = program_of(node._local_machine.time.version)
@@ -254,7 +257,7 @@ def _uncertain_migration(found: Frozen, node: _Node) -> str | None:
         return (
             f"the migration `{each.name}` of {each.owner} will not run, and the data, whose records begin with "
             f"Baseline({baseline}), does not show that it has: if it is new, write @migration({in_force + 1}); if you go "
-            "back to an earlier release, allow an unchecked state"
+            "back to an earlier release, that is expected"
         )
     return None
 
@@ -277,7 +280,7 @@ def _unchecked(found: Frozen, local: LocalMachine | None, objects: CheckedObject
     if local.takes_snapshots and not local.signature.has_objects and not _restores_exactly(found, local):
         return (
             "after restore() its snapshot differs from the stored one: if you have changed the format, check "
-            "the restored values yourself, and allow an unchecked state"
+            "the restored values yourself"
         )
     if local.takes_snapshots:
         covered = [entry.point_index for entry in entries]

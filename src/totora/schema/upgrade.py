@@ -20,13 +20,32 @@ run.
 """
 
 
-def command_remedy(version: int) -> str:
-    """Return the advice for a changed command that no declaration allows. `version` is 0 without a state machine."""
-    if not version:
-        return "start the node with the former entry_type"
+def command_remedy(program: Catalog, next_version: int) -> str:
+    """Return the advice for a changed command that no declaration allows, in the terms of this kind of program."""
+    back = "go back to the former type"
+    if _has_methods(program):
+        return f"{back}, or add another command with @command(since={next_version})"
+    new = f"add a struct with a tag and @evolved(since={next_version})"
+    untagged = program.commands.get("")
+    if untagged is None or untagged.schema.kind in ("int", "float"):
+        return f"{back}; for a new kind of entry, {new}"
+    if untagged.schema.kind in ("plain str", "plain bytes"):
+        return (
+            f"{back}; it cannot get a tag, so begin a new kind of entry with a prefix that no stored one has"
+        )
+    if (record := untagged.schema.root) is None:
+        return back
+    # msgspec allows no struct without a tag in a union with other structs. These classes have the same encoding.
+    kind, layout = ("NamedTuple", "") if record.in_order else ("dataclass", ", with array_like=True")
     return (
-        f"go back to the former type, or add another command with @command(since={program_of(version) + 1})"
+        f"{back}; it cannot get a tag, so for a new kind of entry declare it as a {kind}, and {new}{layout}"
     )
+
+
+def _has_methods(program: Catalog) -> bool:
+    """Whether a program's commands are methods with `@command`, and not the types of a log or of `apply`."""
+    records = (each.schema.root for each in program.commands.values())
+    return bool(program.objects) or any(each is not None and each.is_call for each in records)
 
 
 class Upgrade:
@@ -143,9 +162,8 @@ class Upgrade:
             return
         is_moved = joined(former.since, self._baseline) != joined(now.since, self._baseline)
         if is_moved and self._now.needs_marks:
-            yield Conflict(
-                f"{name} exists since version {program_of(former.since)}: leave since= or Since() as it was"
-            )
+            mark = "since= or Since()" if self._now.objects else "`since`"
+            yield Conflict(f"{name} exists since version {program_of(former.since)}: leave {mark} as it was")
         if former.removed != now.removed:
             yield from self._moved_removal(name, former, now)
         if not now.is_builtin:
@@ -154,9 +172,10 @@ class Upgrade:
     def _moved_removal(self, name: str, former: Command, now: Command) -> Iterator[Conflict]:
         """Yield a conflict if a command's removal has moved to another version while either version is in force."""
         if not former.exists_in(self._version):
+            again = f"delete what that version removed, and add Baseline({former.removed}) to objects="
             yield Conflict(
                 f"{name} was removed in version {former.removed}: leave that declaration as it was; to add it "
-                f"again, delete what that version removed, and add Baseline({former.removed}) to objects="
+                f"again, {again if self._now.objects else 'give it another name'}"
             )
         elif not now.exists_in(self._version):
             owner = name.rpartition(".")[0]
@@ -183,7 +202,11 @@ class Upgrade:
             latest = self._now.commands[name].schema
             conflicts = SchemaComparison(former, latest, Use.VALUES, self.next_version).conflicts
         for found in conflicts:
-            yield found.conflict(name, command_remedy(self._now.version and self.next_version - 1))
+            yield found.conflict(name, self._remedy())
+
+    def _remedy(self) -> str:
+        # How entries without a tag can be extended depends on their stored type, which the new program has changed.
+        return command_remedy(self._former if "" in self._former.commands else self._now, self.next_version)
 
     def _missing(self, name: str) -> Iterator[Conflict]:
         removed = self._former.commands[name].removed
@@ -192,8 +215,12 @@ class Upgrade:
             return
         is_object = owner not in self._now.objects
         what = f"the object {owner!r}" if is_object else name
-        if not self._now.objects or not owner:
-            yield Conflict(f"{name or 'the entry type'} was removed: {command_remedy(self._now.version)}")
+        if owner and not self._now.objects and _has_methods(self._now):
+            mark = f"@command(removed={removed or self.next_version})"
+            yield Conflict(f"{name} was removed: keep it under that name; to refuse its calls, write {mark}")
+        elif not self._now.objects or not owner:
+            change = f"{name} was removed" if name else "the entry type had no tag, and now has one"
+            yield Conflict(f"{change}: {self._remedy()}")
         elif removed:
             yield self._deleted(what, removed)
         elif is_object:
@@ -239,13 +266,13 @@ class Upgrade:
                 f"the object {owner!r} is new: write Since({self.next_version}, ...) around it in objects=",
                 (Missing("objects", owner, "Since"),),
             )
-        elif not self._now.version:
+        elif not _has_methods(self._now):
             yield self._new_entry_type(name, command)
         elif not command.is_builtin:
             yield self._new_command(name)
 
     def _new_entry_type(self, name: str, command: Command) -> Conflict:
-        """Return the conflict for an undeclared new type of entry in a log without a state machine."""
+        """Return the conflict for an undeclared new type of entry in a log, or in a machine with `apply`."""
         root = command.schema.root
         return Conflict(
             f"{name or 'the entry type'} is new: write @evolved(since={self.next_version}) above its class",

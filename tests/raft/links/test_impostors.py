@@ -138,7 +138,7 @@ def test_silent_server_is_reported(then: str, monkeypatch: pytest.MonkeyPatch) -
             Node(2, nodes, entry_type=str, settings=IMPATIENT),
         ):
             assert await refusal(one, 3) == (
-                "node 3 accepts connections but does not answer: does it use tls, or is it another program?"
+                "node 3 accepts connections but does not answer: it may be paused, overloaded, another program, or expect TLS"
             )
             await one.propose("entry")
 

@@ -99,8 +99,8 @@ def test_first_release_directory_with_same_type_opens() -> None:
 def test_first_release_directory_with_other_type_is_refused() -> None:
     """The error contains the command, the argument and the remedy."""
     assert refused(of_first_release(directory()), codec(TakeText, Add)) == (
-        "entry 1: Shop.take: `amount`: Expected `str`, got `int`: go back to the former type, or add another command "
-        "with @command(since=2)"
+        "entry 1: Shop.take: `amount`: Expected `str`, got `int`: go back to the former type; for a new kind of entry, "
+        "add a struct with a tag and @evolved(since=2)"
     )
     assert refused(of_first_release(directory()), codec(Take)).startswith("entry 2: ")
 
@@ -109,7 +109,7 @@ def test_fingerprint_of_plain_text_is_the_same_everywhere() -> None:
     """Any bytes may be valid text, so the existing entries are not checked."""
     numbers: EntryCodec[Any] = EntryCodec(int)
     disk = of_first_release(directory(numbers, [5]), numbers.fingerprint)
-    assert refused(disk, EntryCodec(str)) == "start the node with the entry_type it was made with"
+    assert refused(disk, EntryCodec(str)) == "start the node with the program that wrote them"
     opened(disk, numbers).close()
 
 
@@ -118,10 +118,10 @@ def test_fingerprint_of_plain_text_is_the_same_everywhere() -> None:
     [
         (
             codec(TakeFloat, Add),
-            "Shop.take: `count` was int and is now float: go back to the former type, or add",
+            "Shop.take: `count` was int and is now float: go back to the former type; for a new",
         ),
         (codec(Take), "Shop.add was removed: go back to the former type"),
-        (codec(Take, Add, More), "Shop.more is new: mark it with @command(since=2)"),
+        (codec(Take, Add, More), "Shop.more is new: write @evolved(since=2) above its class"),
     ],
 )
 def test_changed_command_is_reported(now: EntryCodec[Any], message: str) -> None:
@@ -149,12 +149,12 @@ def test_activated_command_cannot_change() -> None:
         "Shop.drop: `all` is new: give it a constant default, and write @evolved(added={'all': 3}) above DropAll"
     )
     assert refused(disk, codec(Take, Add, Drop, Soon, version=2)) == (
-        "Shop.soon is new: mark it with @command(since=3)"
+        "Shop.soon is new: write @evolved(since=3) above its class"
     )
 
 
 def test_log_without_commands_names_its_entry_type() -> None:
     disk = directory(EntryCodec(dict[str, int]), [{"pear": 1}])
     assert refused(disk, EntryCodec(dict[str, str])) == (
-        "the type was dict[str, int] and is now dict[str, str]: start the node with the former entry_type"
+        "the type was dict[str, int] and is now dict[str, str]: go back to the former type"
     )

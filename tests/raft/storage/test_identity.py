@@ -163,7 +163,7 @@ def test_directory_of_another_entry_type_is_refused() -> None:
     why = refused(disk_of(FILES), types=EntryCodec(str).types)
     assert why == (
         "/disk holds entries of another type: the type was plain bytes and is now plain str: "
-        "start the node with the former entry_type"
+        "go back to the former type; it cannot get a tag, so begin a new kind of entry with a prefix that no stored one has"
     )
 
 

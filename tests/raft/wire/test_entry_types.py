@@ -76,7 +76,7 @@ def test_refusal_names_the_command() -> None:
     hello = node(2, types(TAKE_MORE, ADD)).hello("client", 1)
     assert refusal_text(hello, acceptor) == (
         "the client has another entry type than node 1, which has the command Shop.take(sku: str, count: int): "
-        "give it the cluster's objects or entry_type"
+        "give it the cluster's machine, objects or entry_type"
     )
     hello = node(2, types(TAKE, ADD, LATER)).hello("control", 1)
     assert refusal_text(hello, acceptor) == (

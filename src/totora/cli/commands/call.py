@@ -65,7 +65,7 @@ def call(
         method = method.removeprefix(f"{machine.name}.")
     elif key is not None:
         raise Unusable(
-            f"the option --key is only for replicated objects, and {machine.name} is a state machine"
+            f"the option --key is only for SQLite methods and replicated objects, and {machine.name} is a state machine"
         )
     else:
         client = new_client(options, machine=machine.given, entry_type=machine.entry_type)

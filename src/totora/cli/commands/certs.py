@@ -63,7 +63,7 @@ def certs(
 ) -> None:
     """Create or renew the named certificates, and create a CA if the directory has none."""
     if find_spec("cryptography") is None:
-        raise Failed("this command is an extra: pip install 'totora[certs]'")
+        raise Failed("this command needs the package cryptography: install totora with its extra `certs`")
     from ..support.certificates import CA, Authority, alternative_names
 
     destination(directory, "directory")

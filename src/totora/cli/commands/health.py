@@ -20,7 +20,10 @@ from ..support.text import with_values
 PAUSE_S: Final = 0.2
 
 _OTHER: Final = "this is not the --http address of a node"
-_ENCRYPTED: Final = f"{_OTHER}, or it needs --tls-cert, --tls-key and --tls-ca"
+_NO_RESPONSE: Final = (
+    "no HTTP response came: the node may have stopped, or this is not the --http address of a node"
+)
+_ENCRYPTED: Final = f"{_NO_RESPONSE}, or it needs --tls-cert, --tls-key and --tls-ca"
 
 
 @click.command()
@@ -84,9 +87,11 @@ def _ask(
             return Explanation(_OTHER)
         return None if response.status == 200 else Explanation(text, response.headers[REASON_HEADER])
     except ConnectionRefusedError:
-        return Explanation(f"nothing listens there: start the node with --http {format_address(address)}")
+        return Explanation(
+            f"connection refused: check that the node runs with --http {format_address(address)}"
+        )
     except (http.client.HTTPException, ConnectionResetError, UnicodeError):
-        return Explanation(_OTHER if contexts is not None else _ENCRYPTED)
+        return Explanation(_NO_RESPONSE if contexts is not None else _ENCRYPTED)
     except socket.gaierror as error:
         return Explanation(f"cannot be found in DNS ({error.strerror})")
     except (OSError, ssl.SSLError) as error:

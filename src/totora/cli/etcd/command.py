@@ -74,7 +74,7 @@ class _GoCommand(click.Command):
 def etcd(given: dict[str, str]) -> None:
     """Run a node that serves etcd's API, configured by etcd's flags, variables or configuration file."""
     if missing := [package for package in ("bcrypt", "h11", "hpack") if find_spec(package) is None]:
-        raise Failed(f"the package {missing[0]} is missing: pip install 'totora[etcd]'")
+        raise Failed(f"the package {missing[0]} is missing: install totora with its extra `etcd`")
     from ...etcd.server.cluster import VERSION
     from .configuration import translate
 

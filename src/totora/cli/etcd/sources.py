@@ -74,5 +74,7 @@ def _read(file: Path) -> Flags:
     try:
         from .config_file import read_file
     except ModuleNotFoundError as error:
-        raise Unusable("--config-file needs the package PyYAML: pip install 'totora[etcd]'") from error
+        raise Unusable(
+            "--config-file needs the package PyYAML: install totora with its extra `etcd`"
+        ) from error
     return read_file(file)

@@ -142,9 +142,10 @@ async def calling(options: ClusterOptions, client: Client[Any]) -> AsyncGenerato
     try:
         async with client:
             yield client
-    except ConfigurationError as error:
-        raise Failed(str(error)) from error
     except RaftError as error:
+        # While a node is down, a refusal of the program's types arrives as Unavailable.
+        if isinstance(error, ConfigurationError) or is_of_another_type(error):
+            raise Failed(str(error)) from error
         raise Failed(await why_failed(options, error, of_objects=True)) from error
 
 
@@ -183,10 +184,10 @@ async def why_failed(options: ClusterOptions, error: RaftError, *, of_objects: b
             # it.
             if welcome.interface and not welcome.stored_types:
                 return _FOR_SQL
-            return (
-                "this cluster has no keys and no locks: start its nodes with totora serve, "
-                "or add totora.objects.Batteries to the objects of its service"
-            )
+            remedy = "start another cluster with totora serve"
+            if welcome.stored_types:
+                remedy += ", or add totora.objects.Batteries to the objects of this service"
+            return f"this cluster has no keys and no locks: {remedy}"
         return "this cluster has no log of text: its nodes run totora serve, or a program of their own"
     if isinstance(error, Unavailable | NotLeader | OutcomeUnknown):
         async with new_client(options) as client:

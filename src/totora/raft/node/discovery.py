@@ -359,9 +359,9 @@ def _unexpected(end: Accepted, message: codec.WireMessage) -> None:
 def _why(error: Exception | None) -> str:
     match error:
         case None:
-            return "accepts connections but does not answer: does it use tls, or is it another program?"
+            return "accepts connections but does not answer: it may be paused, overloaded, another program, or expect TLS"
         case ConnectionRefusedError():
-            return "no process listens there"
+            return "connection refused"
         case TimeoutError():
             return "no answer in time"
         case OSError(strerror=str(why)):

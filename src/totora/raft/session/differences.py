@@ -9,8 +9,9 @@ from ...types import NodeId
 NO_MAJORITY: Final = "no majority agrees"
 
 CHOOSE_A_STATE: Final = (
-    "choose a state: take a backup of each node, compare them with `totora export --data BACKUP --sqlite FILE` "
-    "(for objects, with `totora state`), and run `totora repair --id N --from CHOSEN` for each other node"
+    "choose a state: take a backup of each node, compare them (SQLite with `totora export --data BACKUP --sqlite FILE`, "
+    "objects with `totora state`, another machine by queries after `totora restore`), "
+    "and run `totora repair --id N --from CHOSEN` for each other node"
 )
 
 

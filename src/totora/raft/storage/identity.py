@@ -153,7 +153,7 @@ class DataDirectory:
         catalog = self.identity.catalog
         self.types.require_compatible(path, catalog, version, may_add=may_add)
         if catalog is None and not self.types.may_have(bytes.fromhex(self.identity.fingerprint)):
-            why = f"{path} holds entries of another type: start the node with the entry_type it was made with"
+            why = f"{path} holds entries of another type: start the node with the program that wrote them"
             raise with_reason(ConfigurationError(why), Reason.OTHER_STORED_TYPE)
 
     def check_without_version(self) -> None:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import inspect
 import warnings
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from types import GeneratorType
 from typing import Any, Final, cast
 
-from ...errors import ConfigurationError
+from ...errors import ConfigurationError, RaftError
 from ...ports import MACHINE_PROTOCOLS, StateMachine
 from ...raft.deferred import (
     DEFERRED,
@@ -136,3 +136,16 @@ def _finished(machine: object, name: str, result: object) -> object:
         # The body of a generator has not even begun. If its items were read later, they would belong to a later state.
         return iter(list(map(_without_buffer, items) if name == "snapshot" else items))
     return items  # The method has run, and has returned the generator of another function.
+
+
+def run_restore(restore: Callable[[Iterator[bytes]], object], parts: Iterator[bytes]) -> object:
+    """Call the user's `restore`, and add advice to its error, which by itself does not mention a snapshot."""
+    try:
+        return restore(parts)
+    except Exception as error:
+        if not isinstance(error, RaftError | OSError | MemoryError):
+            error.add_note(
+                "restore() could not read a snapshot. If another release has written it, start that release again, "
+                "or let restore() read its format too."
+            )
+        raise

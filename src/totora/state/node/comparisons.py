@@ -156,7 +156,7 @@ class Comparisons:
         ]
         if absent and now >= request.absent_ns:
             return ConfigurationError(
-                f"node {absent[0]} is not connected to the leader: start it, or remove it"
+                f"node {absent[0]} is not connected to the leader: start it, check the network, or remove it"
             )
         if now >= request.deadline_ns:
             return Unavailable(f"node {request.comparison.missing[0]} has not compared its state in time")

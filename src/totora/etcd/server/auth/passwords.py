@@ -40,7 +40,7 @@ As in etcd, a longer password cannot be set, but one that etcd 3.4 accepted stil
 """
 
 _BCRYPT: Final = re.compile(r"\$2[aby]\$(0[4-9]|[12][0-9]|3[01])\$[./A-Za-z0-9]{21}[.Oeu][./A-Za-z0-9]{31}")
-_NO_BCRYPT: Final = "the passwords of etcd need the package bcrypt: pip install 'totora[etcd]'"
+_NO_BCRYPT: Final = "the passwords of etcd need the package bcrypt: install totora with its extra `etcd`"
 
 LOGINS_MAX: Final = 1_024
 LOGIN_BYTES: Final = 4_096

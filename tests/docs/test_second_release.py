@@ -1,0 +1,371 @@
+"""Takes each state machine of the guide and of the examples through a second release, as "Versions" describes it.
+
+The first release is the code of the page. The second is deployed under a hold, taken back, deployed again and finalized.
+"""
+
+import ast
+import re
+import sys
+from typing import NamedTuple
+
+import pytest
+
+from tests.machinery.pages import ROOT, block, guide, patched
+from tests.machinery.sources import SETTINGS, OneNode, loader
+from tests.released.release import programs, python
+from totora import Client, ConfigurationError, InvalidRequest, Node, Settings, VersionTooNew, check_upgrade
+from totora.raft.client.diagnosis import describe_replaced
+from totora.sim import Cluster
+from totora.sim.world import SEGMENT_BYTES
+
+
+def machines():
+    """The source of each state machine, by the names of its file and its class."""
+    sources = [(path, path.read_text()) for path in (ROOT / "examples").rglob("*.py")]
+    for path in (ROOT / "docs" / "guide").glob("*.md"):
+        sources += [(path, each) for each in re.findall(r"(?ms)^```py\w*\n(.*?)^```$", path.read_text())]
+    machine = re.compile(r"^class (\w+)(?:\(.*SqliteMachine|.*\n(?: .*\n|\n)*?    def apply\()", re.MULTILINE)
+    return {f"{path.stem}:{name}": source for path, source in sources for name in machine.findall(source)}
+
+
+def up_to_class(source, name):
+    """Leave out what follows the class, because it starts nodes or servers."""
+    (found,) = (each for each in ast.parse(source).body if getattr(each, "name", "") == name)
+    return "".join(source.splitlines(keepends=True)[: found.end_lineno])
+
+
+def replaced(source, pattern, new):
+    source, found = re.subn(pattern, new, source)
+    assert found == 1, pattern
+    return source
+
+
+def with_notes(command, *, create, store, mark="@evolved(since=2)"):
+    """Return an edit that adds the command `Note`, and the field `note` to `command`. Both count in a new field of the state.
+
+    create: a pattern and its replacement, which create that field. store: the lines that change it, and return it.
+    """
+
+    def edit(source):
+        note = f"{mark}\nclass Note(\\2, tag=True):\n    note: int\n"
+        note += "" if mark else "    since: ClassVar[int] = 2\n"
+        source = replaced(
+            source,
+            rf"(class {command}\((.*?)(?:, tag=.*)?\):\n(?:    .*\n)+)",
+            f"from typing import ClassVar\nfrom totora import evolved\n{note}"
+            '@evolved(added={"note": 2})\n\\1    note: int = 0\n',
+        )
+        body = f"        if note := getattr(command, 'note', 0): {store}\n"
+        return replaced(replaced(source, *create), r"(def apply\(self, \w+: )(.*\n)", rf"\1Note | \2{body}")
+
+    return edit
+
+
+IN_MEMORY = {
+    "create": (r"def __init__.*\n", r"\g<0>        self.notes = 0\n"),
+    "store": "self.notes += note; return self.notes",
+}
+IN_ACCOUNT = {
+    "create": (r"CREATE TABLE", r"CREATE TABLE IF NOT EXISTS notes(note); \g<0>"),
+    "store": "self.db.execute('INSERT INTO notes VALUES (?)', (note,)); "
+    "self.db.execute('UPDATE account SET applied = ?', (index,)); self.db.commit(); "
+    "return self.db.execute('SELECT sum(note) FROM notes').fetchone()[0]",
+}
+IN_PAIRS = {
+    "create": (r"    tables =", r"    migrations = {2: 'ALTER TABLE pairs ADD notes DEFAULT 0'}\n\g<0>"),
+    "store": "self.db.execute('UPDATE pairs SET notes = notes + ?', (note,)); "
+    "return self.db.execute('SELECT max(notes) FROM pairs').fetchone()[0]",
+}
+
+
+def as_on_page(page):
+    return lambda source: patched(source, block(guide(page), "diff", "class"))
+
+
+def with_methods(page, table, column):
+    """Return an edit that applies the page's migration, and adds a command and a parameter of `add`."""
+
+    def edit(source):
+        source = replaced(
+            as_on_page(page)(source),
+            r"@command(\n    def add\(.*?)\)",
+            r'@command(added={"note": 2})\1, note: int = 0)',
+        )
+        return f"""{source}
+    @command(since=2)
+    def note(self, note: int) -> int:
+        self.db.execute("UPDATE {table} SET {column} = {column} + ?", (note,))
+        return self.db.execute("SELECT max({column}) FROM {table}").fetchone()[0]
+"""
+
+    return edit
+
+
+def with_prefix(source):
+    # The simulator compares the attributes of two releases that have the same version. So `notes` is one only when used.
+    source = replaced(source, r"    def __init__", r"    notes = 0\n\g<0>")
+    source = replaced(
+        source,
+        r"def apply.*\n",
+        r"\g<0>        if page[0] == '/': self.notes += int(page[1:]); return self.notes\n",
+    )
+    source = replaced(source, r"\.encode\(\)\]", ".encode(), b'%d' % self.notes]")
+    return replaced(
+        source,
+        r"(?s)(def restore.*?\n).*",
+        r"\1        counts, notes, *_ = *map(json.loads, parts), 0\n"
+        r"        self.__dict__ = {'counts': counts} | ({'notes': notes} if notes else {})\n",
+    )
+
+
+class Case(NamedTuple):
+    """The edit that makes the second release, and expressions that call the machine.
+
+    write: write number `n`, which both releases have.
+    has_writes: whether the state has `n` such writes.
+    new: the calls that only the second release has.
+    has_new: whether the state has their effects.
+    """
+
+    edit: object
+    write: str
+    has_writes: str
+    new: tuple[str, ...]
+    has_new: str
+    has_version: bool = True
+
+
+def noted(command, arguments, has_writes, **options):
+    new = "apply(Note(2))", f"apply({command}({arguments}, note=3))"
+    edit = with_notes(command, **IN_MEMORY | options)
+    return Case(edit, f"apply({command}({arguments}))", has_writes, new, "apply(Note(1)) == 6")
+
+
+def called(edit, has_writes, default):
+    new = "own.note.wait(2)", "own.add.wait('a', note=3)"
+    return Case(edit, "own.add.wait('a')", has_writes, new, f"own.note.wait(1) == {default} + 3")
+
+
+CASES = {
+    "state-machines:Inventory": noted("Add", "'pear', 1", "query(Count('pear')) == n", mark=""),
+    "state-machines:Stock": Case(
+        as_on_page("state-machines"),
+        "apply(Add('pear'))",
+        "query(Count('pear')) == n",
+        ("apply(SetPrice('pear', 2))", "apply(Add('plum', 3))"),
+        "query(Count('plum')) == 3 and query(Price('pear')) == 2",
+    ),
+    "stored-machines:Account": noted("Add", "1", "query(None) == n", **IN_ACCOUNT),
+    "testing-your-machine:Tickets": noted("Sell", "1", "query(None) == n"),
+    "testing-your-machine:Lock": noted("Take", "str(n)", "len(cluster.machine(1).waiting) == n - 1"),
+    "sqlite:Library": called(with_methods("sqlite", "books", "price"), "len(own.titles.wait()) == n", 100),
+    "move-sqlite:Notes": called(
+        with_methods("move-sqlite", "notes", "done"), "own.get.wait(n) and not own.get.wait(n + 1)", 0
+    ),
+    "bank:Bank": noted("Deposit", "'ann', 1", "query(Balance('ann')) == n"),
+    "key_value_server:Pairs": noted(
+        "Put", "str(n), b'a'", "all(query(str(key + 1)) for key in range(n))", **IN_PAIRS
+    ),
+    "library_service:Library": called(
+        with_methods("sqlite", "books", "price"), "len(own.search.wait('a')) == n", 100
+    ),
+    "websocket_service:Views": Case(
+        with_prefix, "apply('home')", "query('home') == n", ("apply('/2')",), "apply('/1') == 3", False
+    ),
+}
+
+
+@pytest.fixture
+def load(tmp_path, monkeypatch):
+    (tmp_path / "schema.sql").write_text("CREATE TABLE notes (id INTEGER PRIMARY KEY, text TEXT NOT NULL)")
+    return loader(tmp_path, monkeypatch)
+
+
+class Deployment:
+    """Three simulated nodes under a hold. Node 1 gets each release first, and makes the calls."""
+
+    def __init__(self, release, name, case):
+        self.release, self.name, self.case, self.writes = release, name, case, 0
+        settings = Settings(hold=True, segment_bytes=SEGMENT_BYTES)
+        self.cluster = Cluster(3, machine=self.new_machine, settings=settings)
+
+    def new_machine(self):
+        sys.modules["program"] = self.release
+        return getattr(self.release, self.name)()
+
+    def evaluate(self, expression):
+        names = {
+            "n": self.writes,
+            "cluster": self.cluster,
+            "apply": lambda command: self.cluster.apply(command, at=1),
+            "query": lambda query: self.cluster.query(query, at=1),
+        }
+        if "own." in expression:
+            # An attached object calls through the leader, which must have the same release.
+            self.cluster.transfer(1)
+            names["own"] = self.cluster.attach(self.new_machine())
+        return eval(expression, vars(self.release) | names)  # noqa: S307
+
+    def deploy(self, release):
+        self.release = release
+        for id in self.cluster.ids:
+            self.cluster.restart(id).settle()
+            self.writes += 1
+            self.evaluate(self.case.write)
+            assert self.evaluate(self.case.has_writes)
+
+    async def finalize(self):
+        world = self.cluster.world
+        async with Client(world.nodes, ports=lambda: world.client_ports(world.fork())) as client:
+            await client.finalize()
+
+    def take_snapshots(self):
+        if hasattr(self.cluster.machine(1), "snapshot"):
+            for id in self.cluster.ids:
+                self.cluster.call(Node.snapshot, at=id)
+
+
+def release_twice(load, source, name, case, *, takes_snapshots=False):
+    first, second = load(source), load(case.edit(source))
+    site = Deployment(first, name, case)
+    with site.cluster.start() as cluster:
+        for release in first, second, first, second:
+            site.deploy(release)
+            if takes_snapshots:
+                site.take_snapshots()
+            for call in case.new if release is second and case.has_version else ():
+                with pytest.raises(VersionTooNew):
+                    site.evaluate(call)
+        cluster.call(lambda _: site.finalize())
+        cluster.settle()
+        assert site.evaluate(case.has_writes)
+        for call in case.new:
+            site.evaluate(call)
+        if takes_snapshots:
+            site.take_snapshots()
+        cluster.restart().settle()
+        assert site.evaluate(case.has_new)
+        for status in map(cluster.status, cluster.ids):
+            assert not any([status.diverged, *status.unacknowledged, *describe_replaced({1: status})])
+
+
+def test_every_machine_has_a_second_release():
+    assert machines().keys() == CASES.keys()
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("takes_snapshots", [False, True])
+@pytest.mark.parametrize("key", CASES)
+def test_machine_survives_its_second_release(load, key, takes_snapshots):
+    name = key.partition(":")[2]
+    # The page has this bug on purpose.
+    source = up_to_class(machines()[key], name).replace(
+        "self.waiting.pop()", "min(self.waiting); self.waiting.remove(self.owner)"
+    )
+    release_twice(load, source, name, CASES[key], takes_snapshots=takes_snapshots)
+
+
+UNTAGGED = """
+from dataclasses import dataclass
+from typing import NamedTuple
+from msgspec import Struct
+from totora import evolved
+{}
+class Total:
+    def __init__(self):
+        self.value = 0
+    def apply(self, command: {}) -> None:
+        self.value = 0 if type(command).__name__ == "Reset" else self.value + 1
+    def query(self, _: None) -> int:
+        return self.value
+"""
+DATACLASS = "@dataclass\nclass Add: count: int"
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("released", "kept", "options"),
+    [
+        ("class Add(Struct): count: int", DATACLASS, "array_like=True"),
+        (DATACLASS, DATACLASS, "array_like=True"),
+        ("class Add(Struct, array_like=True): count: int", "class Add(NamedTuple): count: int", ""),
+        ("Add = int", "Add = int", ""),
+    ],
+    ids=["struct", "dataclass", "array", "number"],
+)
+def test_machine_without_tags_gets_a_second_command(load, released, kept, options):
+    types = f"{kept}\n@evolved(since=2)\nclass Reset(Struct, tag=True, {options}): pass"
+    second = UNTAGGED.format(types, "Add | Reset")
+    case = Case(
+        lambda _: second, "apply(Add(1))", "query(None) == n", ("apply(Reset())",), "query(None) == 0"
+    )
+    release_twice(load, UNTAGGED.format(released, "Add"), "Total", case)
+
+
+def stock_in_formats():
+    """Three releases of `Stock`: that of the page, one that also reads a list, and one that writes it."""
+    first = machines()["state-machines:Stock"]
+    reading = replaced(first, r"join\(parts\)", r"\g<0>.strip(b'[]')")
+    return first, reading, replaced(reading, r"Saved\(self.counts\)", r"[\g<0>]")
+
+
+@pytest.mark.ci
+def test_snapshot_changes_its_format_in_two_releases(load):
+    first, reading, writing = map(load, stock_in_formats())
+    site = Deployment(first, "Stock", CASES["state-machines:Stock"])
+    with site.cluster.start():
+        for release in first, reading, first, reading, writing, reading, writing:
+            site.deploy(release)
+            site.take_snapshots()
+        with pytest.raises(ValueError, match=r"restore\(\) could not read a snapshot"):
+            site.deploy(first)
+
+
+def test_check_upgrade_accepts_a_new_field_and_names_the_option_for_a_new_format(load, tmp_path):
+    first, _, writing = stock_in_formats()
+    program, site = load(first), OneNode(tmp_path)
+    with site.node(machine=program.Stock()) as node:
+        node.wait(node.apply, program.Add("pear"))
+    assert (
+        check_upgrade(site.data, machine=load(as_on_page("state-machines")(first)).Stock()).unchecked is None
+    )
+    with pytest.raises(ConfigurationError, match=r"allow_unchecked=True \(--allow-unchecked\)"):
+        check_upgrade(site.data, machine=load(writing).Stock())
+    assert check_upgrade(site.data, machine=load(writing).Stock(), allow_unchecked=True).unchecked
+
+
+def test_queries_work_between_the_releases(load, tmp_path):
+    source, site = machines()["state-machines:Stock"], OneNode(tmp_path)
+    first, second = load(source), load(as_on_page("state-machines")(source))
+    for of_node, own in (first, second), (second, first):
+        with (
+            site.node(machine=of_node.Stock()),
+            Client(site.nodes, machine=own.Stock, settings=SETTINGS) as client,
+        ):
+            assert client.wait(client.query, own.Count("pear")) == 0
+            if own is second:
+                with pytest.raises(InvalidRequest):
+                    client.wait(client.query, own.Price("pear"))
+
+
+WRITE_ONCE = """
+import sys
+from totora import Node, Settings
+from examples.{0} import *
+machine, settings = {1}(), Settings(request_timeout_s=60, segment_bytes=1 << 18)
+with Node(1, {2.nodes}, machine=machine, data_dir=sys.argv[1], settings=settings) as node:
+    n, apply, query = int(sys.argv[2]), lambda it: node.wait(node.apply, it), lambda it: node.wait(node.query, it)
+    {3.write}
+    assert {3.has_writes}
+    if hasattr(machine, "snapshot"):
+        node.wait(node.snapshot)
+"""
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("key", ["bank:Bank", "key_value_server:Pairs", "websocket_service:Views"])
+def test_example_opens_the_data_of_its_released_form(tmp_path, key):
+    released, site = programs(tmp_path / "released", "c93fa51"), OneNode(tmp_path)
+    script = WRITE_ONCE.format(*key.split(":"), site, CASES[key])
+    python("-c", script, site.data, "1", cwd=released, source=released / "src")
+    python("-c", script, site.data, "2", cwd=ROOT)
