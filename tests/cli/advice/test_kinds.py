@@ -183,11 +183,10 @@ def test_commands_describe_a_machine_as_it_is(site, caplog):
     nodes = "1={}:{}".format(*site.nodes[1])
     with site.node(**site.contents(source_of("memory", ADD))):
         assert invoke("log", "--nodes", nodes, "--timeout", "60").exit_code == 0
-        assert "was refused" not in caplog.text
+        assert "harmless if that is `totora log`" in caplog.text
         refusal = invoke("kv", "get", "x", "--nodes", nodes, "--timeout", "60").output
         assert "no keys" in refusal
         assert not re.search(OF_OBJECTS, refusal)
-        assert "was refused" in caplog.text
 
 
 @pytest.mark.ci

@@ -118,7 +118,7 @@ NOT_ACCEPTED: Final = (
     "shows a certificate that is not accepted (self-signed certificate in certificate chain): "
     "sign all certificates by one authority"
 )
-ENDED: Final = "ended the TLS handshake: it may have stopped, use no TLS, or not accept this certificate"
+ENDED: Final = "ended the TLS handshake: it may have stopped, lack tls=, or not accept this certificate"
 UNANSWERED: Final = (
     "accepts connections but does not answer: it may be paused, overloaded, another program, or expect TLS"
 )
@@ -334,7 +334,10 @@ def test_stop_during_handshakes(uvloop: bool, authority: Authority) -> None:
     ("kind", "why"),
     [
         ("another authority", "shows a certificate that is not accepted"),
-        ("plaintext", "closed the connection without an answer: it may have stopped, or expect TLS"),
+        (
+            "plaintext",
+            "closed the connection without an answer: it may have stopped, or need tls= or --tls-cert",
+        ),
     ],
 )
 def test_rejected_client_gets_reason(
@@ -367,7 +370,7 @@ def test_tls_client_detects_plaintext_node(authority: Authority) -> None:
             await times_out(
                 lambda seconds: client.propose("entry", timeout_s=seconds),
                 Unavailable,
-                "ended the TLS handshake: it may have stopped, use no TLS",
+                "ended the TLS handshake: it may have stopped, lack tls=",
             )
 
     run(scenario())

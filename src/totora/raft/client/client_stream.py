@@ -173,7 +173,9 @@ class ClientEnd(StreamEnd):
         unanswered = self.stream is not None and self._silent
         super().lost(error)
         if unanswered and (error is None or isinstance(error, ConnectionResetError)):
-            self._end("closed the connection without an answer: it may have stopped, or expect TLS")
+            self._end(
+                "closed the connection without an answer: it may have stopped, or need tls= or --tls-cert"
+            )
         else:
             self._end("closed the connection" if error is None else _reason(error))
         if self.gone is not None:
