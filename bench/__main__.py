@@ -46,7 +46,7 @@ CASES: Final = {
     "failover": Plan(60, "--trials 5", "--trials 1", spread_max=0),
     "steady": Plan(340, "--seconds 100", "--seconds 2 --scale 0.01", spread_max=0),
     "sqlite_shop": Plan(400, "--rounds 3 --seconds 5", TINY_SHOP),
-    "log_uses": Plan(85, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.1 --entries 1000"),
+    "log_uses": Plan(160, "--rounds 5 --seconds 2", "--rounds 1 --seconds 0.1 --entries 1000"),
     "shop": Plan(265, "--rounds 3 --seconds 5 --calls mix page transfer", TINY_SHOP),
     "tickets": Plan(140, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.05 --workers 1"),
     "django_pages": Plan(380, "--rounds 5 --seconds 2", "--rounds 1 --seconds 0.05 --workers 1"),
