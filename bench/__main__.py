@@ -19,7 +19,7 @@ from bench.report.recording import new_results, run_case
 from bench.report.results import SPREAD_MAX, Case, Results
 
 RESULTS: Final = ROOT / "bench/results.json"
-MINUTES: Final = 45.0
+MINUTES: Final = 50.0
 
 
 class Plan(NamedTuple):
@@ -48,7 +48,7 @@ CASES: Final = {
     "sqlite_shop": Plan(400, "--rounds 3 --seconds 5", TINY_SHOP),
     "log_uses": Plan(160, "--rounds 5 --seconds 2", "--rounds 1 --seconds 0.1 --entries 1000"),
     "shop": Plan(265, "--rounds 3 --seconds 5 --calls mix page transfer", TINY_SHOP),
-    "tickets": Plan(140, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.05 --workers 1"),
+    "tickets": Plan(260, "--rounds 3 --seconds 5", "--rounds 1 --seconds 0.05 --workers 1"),
     "django_pages": Plan(380, "--rounds 5 --seconds 2", "--rounds 1 --seconds 0.05 --workers 1"),
     "web_workers": Plan(115, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.1 --workers 1,2"),
     "etcd_api": Plan(110, "--rounds 3 --seconds 2", "--rounds 1 --seconds 1"),

@@ -153,7 +153,7 @@ def test_best_figure_is_bold_only_if_it_has_a_median(highest, is_bold):
     assert (f"| {BUSY} | **" in BLOCKS["libraries"](results)) == is_bold
 
 
-@pytest.mark.parametrize("name", ["compare", "sqlite_shop", "shop"])
+@pytest.mark.parametrize("name", ["compare", "sqlite_shop", "shop", "tickets"])
 def test_rates_of_the_readme_come_from_long_rounds(name):
     arguments = CASES[name].arguments(is_trial=False)
     assert float(arguments[arguments.index("--seconds") + 1]) >= 5
