@@ -1,4 +1,4 @@
-"""Tests of what the tests import. The contracts in pyproject.toml cover all other code."""
+"""Tests of what the tests import. The contracts in tools/import-contracts.toml cover all other code."""
 
 import re
 from pathlib import Path

@@ -38,6 +38,6 @@ Invariants:
 * A call is understood completely, or not executed (`schema.matching`).
 * A result that is used without `await` and a lost change are reported (`raft.api.pending`,
   `transactions.lost_changes`).
-* Code for execution at the leader does not import `plain`, and its transaction tests no rule. pyproject.toml has the
-  contracts.
+* Code for execution at the leader does not import `plain`, and its transaction tests no rule. The contracts are in
+  tools/import-contracts.toml.
 """
