@@ -1,0 +1,44 @@
+# Runs `.ci/run` for each change, and also `make test-all` each night or on request.
+# actionlint accepts this file, but it has not run on GitHub yet.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.event_name }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    container:
+      # `.ci/run` installs Debian's packages as root, and needs a newer Go than Debian has.
+      image: golang:1.26-bookworm
+      # Tests create namespaces and mounts, and wait for the end of processes whose parent they have killed.
+      options: --privileged --init --shm-size=2g
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # Tests read files of earlier releases from the history.
+          persist-credentials: false
+      - name: Let root use the runner's clone
+        run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      # Without micromamba, the tests with Kubernetes, S3 and other versions of Python and SQLite are left out.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: .ci/run
+        timeout-minutes: 60
+      # This needs the programs that `.ci/run` has installed, but also runs if one of its tests has failed.
+      - run: make test-all
+        if: ${{ !cancelled() && (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') }}
