@@ -174,7 +174,7 @@ def test_nondeterminism_is_detected(run: Run) -> None:
     For a clock or a loop over a set it reports the line, for different replicas the position, and otherwise the remedy.
     """
     result = run(FINDS + FINDS_MORE)
-    result.assert_outcomes(passed=2, failed=6)
+    result.assert_outcomes(passed=5, failed=6)  # Three tests pass at first, and fail in the second run.
     text = printed(result)
     for line, does in (
         (8, r"Late\.apply calls time\.time\(\)"),
@@ -240,12 +240,14 @@ def test_hash_seed_dependency_is_reported(run: Run) -> None:
     result = run("""
 import os
 
+here = os.environ.get("PYTHONHASHSEED", "random")
+first = os.environ.setdefault("HASH_SEED_OF_THE_FIRST", here)
+
 @pytest.mark.simulate(seeds=2)
 def test_it(cluster):
-    here = os.environ.get("PYTHONHASHSEED", "random")
-    assert os.environ.setdefault("HASH_SEED_OF_THE_FIRST", here) == here
+    assert first == here
 """)
-    result.assert_outcomes(failed=1)
+    result.assert_outcomes(passed=1, failed=1)
     assert "the test passes here, but not in a process of its own with PYTHONHASHSEED=" in printed(result)
 
 
@@ -340,7 +342,7 @@ def test_mark_describes_the_cluster_and_its_faults(run: Run) -> None:
 
 @pytest.mark.ci
 def test_works_with_xdist(run: Run) -> None:
-    run(STORM + FINDS + FINDS_MORE, "-n", "2").assert_outcomes(passed=9, failed=6, skipped=1, xfailed=1)
+    run(STORM + FINDS + FINDS_MORE, "-n", "2").assert_outcomes(passed=12, failed=6, skipped=1, xfailed=1)
 
 
 MISUSE: Final = {

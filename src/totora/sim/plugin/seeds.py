@@ -15,19 +15,15 @@ The plugin does not change tests that use neither of its fixtures, whatever othe
 
 from __future__ import annotations
 
-import os
 import re
-import subprocess
-import sys
-import tempfile
 from collections.abc import Generator, Iterator, Sequence
 from dataclasses import dataclass, fields
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import pytest
 
 from .fault_counts import add_counts, pytest_terminal_summary
+from .hash_seeds import add_digests, prepare_second_runs, pytest_load_initial_conftests
 from .repetition import Repetition
 
 if TYPE_CHECKING:
@@ -35,11 +31,6 @@ if TYPE_CHECKING:
     from ..recording import Recording
 
 SEEDS: Final = 100
-
-REPEATED_MAX: Final = 3
-"""The maximum number of seeds that run again with another PYTHONHASHSEED."""
-
-HANG_S: Final = 600
 
 NAME_CHARACTERS_MAX: Final = 40
 """The maximum length of the test's name in the name of a directory."""
@@ -50,6 +41,7 @@ __all__ = [
     "pytest_addoption",
     "pytest_collection_modifyitems",
     "pytest_configure",
+    "pytest_load_initial_conftests",
     "pytest_pyfunc_call",
     "pytest_runtest_protocol",
     "pytest_terminal_summary",
@@ -156,6 +148,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         metavar="FILE",
         help="for the plugin's own use: write the hash of each seed's run",
     )
+    group.addoption("--simulate-test", metavar="TEST", help="for the plugin's own use: run only this test")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -169,6 +162,7 @@ def pytest_configure(config: pytest.Config) -> None:
     seeds: int | None = config.getoption("simulate_seeds")
     if seeds is not None and seeds < 1:
         raise pytest.UsageError(f"--simulate-seeds is at least 1, not {seeds}")
+    prepare_second_runs(config)
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -319,8 +313,8 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
     item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
     with guarded():
         reports = _each_seed(item, repetition, nextitem, _seeds(item.config, marked))
-    if all(report.passed for report in reports):
-        _compare_with_another_process(item, marked, reports)
+    if marked.hash_seeds and all(report.passed for report in reports):
+        add_digests(item, reports, item.stash[_DIGESTS])
     for report in reports:
         item.ihook.pytest_runtest_logreport(report=report)
     item.ihook.pytest_runtest_logfinish(nodeid=item.nodeid, location=item.location)
@@ -367,95 +361,3 @@ def _describe_failure(
             report.sections.insert(0, ("simulation", text))
             if report.when == "call" and (overview := item.stash.get(_OVERVIEW, None)) is not None:
                 report.sections.insert(1, ("cluster", overview))
-
-
-# -- the order of sets
-
-
-def _compare_with_another_process(
-    item: pytest.Item, marked: _Marked, reports: list[pytest.TestReport]
-) -> None:
-    """Mark the test as failed if a seed gives a different run with another PYTHONHASHSEED."""
-    config, digests = item.config, item.stash[_DIGESTS]
-    file: str | None = config.getoption("simulate_digests")
-    if file is not None:
-        Path(file).write_bytes("".join(f"{seed} {digest}\n" for seed, digest in digests.items()).encode())
-        return
-    if not marked.hash_seeds or not digests:
-        return
-    why = _differs(item, dict(list(digests.items())[:REPEATED_MAX]))
-    if why is not None:
-        for report in reports:
-            if report.when == "call":
-                report.outcome, report.longrepr = "failed", why
-
-
-def _differs(item: pytest.Item, digests: dict[int, str]) -> str | None:
-    config = item.config
-    hash_seed = "2" if os.environ.get("PYTHONHASHSEED") == "1" else "1"
-    alone: int | None = config.getoption("simulate_seed")
-    with tempfile.TemporaryDirectory() as folder:
-        file = Path(folder, "digests")
-        which = f"--simulate-seeds={len(digests)}" if alone is None else f"--simulate-seed={alone}"
-        command = [
-            sys.executable,
-            "-m",
-            "pytest",
-            *_inherited_options(config),
-            which,
-            f"--simulate-digests={file}",
-            # The child needs its own temporary directory: pytest would empty a configured one, and remove earlier runs
-            # from the default one.
-            f"--basetemp={Path(folder, 'tmp')}",
-            item.nodeid,
-        ]
-        ended = subprocess.run(
-            command,
-            cwd=config.rootpath,
-            env={**os.environ, "PYTHONHASHSEED": hash_seed},
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            timeout=HANG_S,
-            check=False,
-        )
-        if ended.returncode != 0 or not file.exists():
-            return (
-                f"the test passes here, but not in a process of its own with PYTHONHASHSEED={hash_seed} "
-                f"(hash_seeds=False in the mark leaves that out):\n\n{ended.stdout}"
-            )
-        there = dict(line.split() for line in file.read_text().splitlines())
-    for seed, digest in digests.items():
-        if there.get(str(seed)) != digest:
-            return (
-                f"seed {seed} is another run in a process with PYTHONHASHSEED={hash_seed}: the order of a set, or an address in "
-                "memory, affects the state machine or the requests of the test, or the test uses random numbers that are not "
-                "from cluster.chance.\nIterate over sorted(...), or keep a dict, which has an order of its own.\n"
-                f"alone: PYTHONHASHSEED={hash_seed} pytest '{item.nodeid}' --simulate-seed {seed}"
-            )
-    return None
-
-
-def _inherited_options(config: pytest.Config) -> list[str]:
-    """Return the options with which another pytest process finds the same test."""
-    options = [
-        "-q",
-        "-p",
-        "no:cacheprovider",
-        f"--rootdir={config.rootpath}",
-        f"--import-mode={config.getoption('importmode')}",
-    ]
-    if config.inipath is not None:
-        options += ["-c", str(config.inipath)]
-    for plugin in config.getoption("plugins") or ():
-        if plugin != "no:terminal":
-            options += ["-p", plugin]
-    for override in config.getoption("override_ini") or ():
-        options += ["-o", override]
-    for warning in config.getoption("pythonwarnings") or ():
-        options += ["-W", warning]
-    if config.pluginmanager.has_plugin("xdist"):
-        options.append("-n0")
-    if config.pluginmanager.has_plugin("pytest_cov"):
-        options.append("--no-cov")
-    return options
