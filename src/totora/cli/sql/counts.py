@@ -51,7 +51,7 @@ def counted(parts: list[Part], results: list[Result], indirect: list[Any]) -> tu
 def _escapes_count(part: Part) -> bool:
     match part.word:
         case "insert" | "update":
-            return "replace" in islice(tokens_of(part.text), 3)
+            return list(islice(tokens_of(part.text), 1, 3)) == ["or", "replace"]
         case "with":
             return not only_reads(statement_of(part.text))
         case "create":

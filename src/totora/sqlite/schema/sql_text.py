@@ -81,11 +81,22 @@ _REFUSED_BEGINNINGS: Final = {
     "vacuum": "VACUUM cannot run on the file of a node: SQLite reuses its free pages",
 }
 _REFUSED_PAIRS: Final = {
-    ("or", "rollback"): _ENDS_BATCH,
-    ("conflict", "rollback"): _ENDS_BATCH,
-    ("(", "rollback"): _ENDS_BATCH,
-    _DEFERRING: REFUSAL_OF_DEFERRING,
+    ("or", "rollback"): (("insert", "update"), _ENDS_BATCH),
+    ("conflict", "rollback"): (("on",), _ENDS_BATCH),
+    ("(", "rollback"): (("raise",), _ENDS_BATCH),
+    _DEFERRING: (("deferrable",), REFUSAL_OF_DEFERRING),
 }
+"""For the last two tokens of each refused clause, the words that can begin it, and the reason.
+
+After any other word, the pair ends with a name, as in `WHERE failed OR rollback`.
+"""
+_BEFORE_TABLE: Final = frozenset(("table", "view", "exists", "into", "references", "with", "."))
+"""The tokens after which `raise (` is a table with its columns."""
+
+REFUSAL_OF_KEYWORD: Final = (
+    "in `apply`, totora takes the name rollback or deferred for a keyword here: put it in double quotes"
+)
+"""The refusal of a name that only looks like a refused clause; see `CommandConnection.accepts_keywords`."""
 
 
 def tokens_of(sql: str, is_early: bool = False) -> Iterator[str]:
@@ -219,10 +230,13 @@ def select_of_columns(sql: str) -> str:
             text = "0+0 "
         elif not depth:
             outer.append(text)
-        if not depth and with_clause is None and text.lower() in COUNTS_ROWS:
+        # A write begins the statement, or follows its WITH clause. Elsewhere, `replace` is a name.
+        if not depth and with_clause is None and text.lower() in COUNTS_ROWS and outer[-2:-1] in ([], [")"]):
             with_clause = kept.copy()
         kept += gap, text
-        if [word.lower() for word in kept[-5:-1:2]] == ["indexed", "by"]:
+        # Without the name of an index, these words are the column `indexed` with the alias `by`.
+        may_be_index = text.lower() not in (",", "from")
+        if may_be_index and [word.lower() for word in kept[-5:-1:2]] == ["indexed", "by"]:
             # Remove INDEXED BY, because the SELECT may run on copies of the tables that have no indexes.
             del kept[-6:]
         elif not depth and text.lower() == "returning":
@@ -282,6 +296,7 @@ class Statement(NamedTuple):
 
     names: see `names_in`.
     may_change: whether it may do more than read.
+    has_write: whether it has the keywords of a write of rows. The function or name `replace` does not count.
     is_insert: whether it is an INSERT or a REPLACE.
     table_of_row: the table to which it adds a single row, or None if it may do something else.
     refusal_in_query, refusal_in_command: why it may not be executed there, or None if the text shows no reason.
@@ -290,6 +305,7 @@ class Statement(NamedTuple):
     first_word: str
     names: frozenset[str]
     may_change: bool
+    has_write: bool
     is_insert: bool
     table_of_row: str | None
     refusal_in_query: str | None
@@ -315,8 +331,10 @@ def _read(sql: str, is_early: bool) -> Statement:
     refusal = _REFUSED_BEGINNINGS.get(first_word)
     refusal_in_command = refusal or next(refusals_in_command(tokens), None)
     is_insert = first_word in ("insert", "replace", "with") and "into" in tokens
+    has_write = not (only_reads or {"into", "update", "delete"}.isdisjoint(tokens))
+    table = _table_of_row(tokens)
     return Statement(
-        first_word, names, not only_reads, is_insert, _table_of_row(tokens), refusal, refusal_in_command
+        first_word, names, not only_reads, has_write, is_insert, table, refusal, refusal_in_command
     )
 
 
@@ -383,18 +401,32 @@ def defers_keys(sql: str) -> bool:
     return may_defer and _DEFERRING in pairwise(tokens_of(sql))
 
 
+def is_about_trigger(sql: str) -> bool:
+    """Whether this statement creates or drops a trigger. Elsewhere, the word `trigger` is a name."""
+    words = (token for token in tokens_of(sql) if token not in (";", "temp", "temporary"))
+    return "trigger" in islice(words, 2)
+
+
 def refusals_in_command(tokens: list[str]) -> Iterator[str]:
+    """Yield the reasons against a statement that its text shows. REFUSAL_OF_KEYWORD comes last, so it hides no other."""
     if tokens[:1] == ["explain"]:
         yield REFUSAL_OF_FILE_DETAIL.format("EXPLAIN")
     is_virtual_table = tokens[:2] == ["create", "virtual"]
-    for token, following in pairwise(tokens):
+    has_keyword_as_name = False
+    for at, (token, following) in enumerate(pairwise(tokens)):
         if (token, following) in _REFUSED_PAIRS:
-            yield _REFUSED_PAIRS[token, following]
+            beginnings, refusal = _REFUSED_PAIRS[token, following]
+            if tokens[at - 1] in beginnings and not (token == "(" and tokens[at - 2] in _BEFORE_TABLE):
+                yield refusal
+            else:
+                has_keyword_as_name = True
         if is_virtual_table and following == "=" and token not in _OPTIONS:
             yield (
                 f"the option {token} is refused, because an index that disagrees with its text looks like a damaged "
                 "file: let the full-text table keep its own copy of the text"
             )
+    if has_keyword_as_name:
+        yield REFUSAL_OF_KEYWORD
 
 
 def unquoted(token: str) -> str:
