@@ -30,15 +30,17 @@ _ATTRIBUTE: Final = "totora_second_run"
 _PROJECT_ARGUMENTS: Final = pytest.StashKey[list[str]]()
 
 
-def pytest_load_initial_conftests(early_config: pytest.Config, parser: pytest.Parser) -> None:
+def pytest_load_initial_conftests(
+    early_config: pytest.Config, parser: pytest.Parser, args: list[str]
+) -> None:
     """Remember the options that a `conftest.py` will define, and the paths by which pytest finds that file.
 
     They are the arguments that pytest does not know yet. The second pytest cannot simply get all arguments, because some
     write reports or start a debugger.
     """
-    words = [str(word) for word in early_config.invocation_params.args]
-    known, unknown = parser.parse_known_and_unknown_args(words)
+    known, unknown = parser.parse_known_and_unknown_args(args)
     of_project = {*known.file_or_dir, *unknown}
+    words = map(str, early_config.invocation_params.args)  # The second pytest reads `addopts` itself.
     early_config.stash[_PROJECT_ARGUMENTS] = [word for word in words if word in of_project]
 
 
