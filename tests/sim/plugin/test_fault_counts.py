@@ -62,7 +62,7 @@ STALE_READ = """
 from totora import Stale
 
 def sell(cluster):
-    cluster.apply(1)
+    cluster.apply(Sell(1))
     cluster.advance(0.5)  # This is enough for each node to apply the command, unless there is a fault.
     reader = min(cluster.running, default=None)
     return cluster.call(lambda node: node.query(None, read=Stale(60)), at=reader)
@@ -71,7 +71,7 @@ def sell(cluster):
 
 def test_example_of_the_manual_finds_a_bug_that_needs_a_fault(run):
     example = block(guide("testing-your-machine"), "python", "class Tickets")
-    planted = example.replace("cluster.apply(1)", "sell(cluster)") + STALE_READ
+    planted = example.replace("cluster.apply(Sell(1))", "sell(cluster)") + STALE_READ
     result = run(planted)
     result.assert_outcomes(failed=1)
     assert ">       assert len(set(numbers)) == len(numbers)" in printed(result)
