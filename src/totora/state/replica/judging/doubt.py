@@ -8,11 +8,14 @@ docs/design/divergence.md#replays has the invariants.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from typing import Literal, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from ....raft.core.messages import StateReport, StateView
 from ....types import LogIndex, NodeId
 from ..repairing.verdict import better_members, is_flagged, most_original
+
+WHOLE_LOG: Final = 1
+"""The doubt of a state that ranks below all others. No command has this index, because a leader's own entry comes first."""
 
 
 class Outcome(NamedTuple):
@@ -52,6 +55,9 @@ def weigh_doubt(
     has_moved_on = is_served and has_new_command and not follows
     has_heard = reports.keys() >= set(connected)
     if not (better := better_members(usable, index)):
+        if follows and index == WHOLE_LOG:
+            # States of this rank may differ from each other, so all but the leader's need a confirmation or a copy.
+            return Outcome("wait")
         # An absent or lagging member may have the original state. After a new command that no longer matters, because
         # that member can only replay what this state has acknowledged.
         knows_all = not lacks_member and all(each.applied_index >= index for each in usable.values())

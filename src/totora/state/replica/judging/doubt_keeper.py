@@ -1,0 +1,280 @@
+"""`DoubtKeeper`: a node's doubt about the replay of an edited program, from its beginning to its end.
+
+A doubt outlasts the deadlines of `ReplayJudge` and a restart, until `weigh_doubt` ends it. The leader logs an end without
+a confirmation, which takes effect only when that entry is applied, so that no crash can undo it.
+docs/design/divergence.md#replays has the invariants.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+from ....raft.core.messages import StateReport, StateView
+from ....raft.storage.checkpoints import JOINED
+from ....reasons import Explanation, Reason
+from ....types import LogIndex, NodeId
+from ...apply.checksum_entries import ChecksumEntry
+from ..context import Context
+from ..evidence.audit_keeper import AuditKeeper
+from ..evidence.checksum_writer import max_entry_bytes
+from ..evidence.comparing import Comparer
+from ..evidence.reports import Reports
+from ..repairing.repair import Repair
+from ..repairing.verdict import better_members, doubt_of
+from ..saving.checkpoints import Checkpoints
+from .doubt import WHOLE_LOG, Outcome, weigh_doubt
+
+
+class Stages(Protocol):
+    """The part of `ReplayJudge` that a doubt depends on."""
+
+    @property
+    def is_unchecked(self) -> bool: ...
+
+    @property
+    def differs(self) -> bool: ...
+
+    def trust(self) -> None: ...
+
+
+class DoubtKeeper:
+    """Keeps the doubt of a state in memory, and warns if no member confirms that state.
+
+    on_changed: called when calls may have to wait, or may continue.
+    saved_index: the last entry of the state with which the node has started.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        stages: Stages,
+        checkpoints: Checkpoints,
+        audit: AuditKeeper,
+        comparer: Comparer,
+        reports: Reports,
+        repair: Repair,
+        on_changed: Callable[[], None],
+        saved_index: LogIndex,
+    ) -> None:
+        self._context, self._local, self._progress = context, context.local, context.progress
+        self._stages, self._checkpoints, self._audit = stages, checkpoints, audit
+        self._comparer, self._reports, self._repair = comparer, reports, repair
+        self._on_changed = on_changed
+        self._saved_index = saved_index
+        """A member's unverified replay up to this entry does not concern this node. It is 0 after a copy."""
+        self.unchecked_index: LogIndex = 0
+        """The first command of a replay that the node has not served yet, or 0."""
+        self.unverified_index: LogIndex = 0
+        """See `StateReport`."""
+        self.settled_index: LogIndex = 0
+        """The entry at which a doubt has ended, or 0."""
+        self.end_deadline_ns = 0
+        """Until when calls wait for the entry that ends the doubt, or 0 if they do not."""
+        self._logged_end = 0, 0
+        """The term and the index of the last entry that this node has appended to end a doubt."""
+        self._relies_on: NodeId | None = None
+        self._snapshot_source = audit.copied_from if checkpoints.newest is None else None
+        """The leader whose snapshot is this node's state, until it has reported whether that state is in doubt."""
+
+    @property
+    def index(self) -> LogIndex:
+        """The first command that an edited program has replayed in memory without a confirmation, or 0.
+
+        The audit file has it once the node serves. Until then the state is not saved, so a restart repeats the replay.
+        """
+        is_edited = self.unchecked_index and self._is_edited
+        return self._audit.doubt_index or (self.unchecked_index if is_edited else 0)
+
+    @property
+    def warning(self) -> Explanation | None:
+        """A sentence for the status while the node serves a state that is in doubt, or None."""
+        text = (
+            f"edited code may have executed the commands from entry {self._audit.doubt_index:,} on, and no member "
+            "has confirmed their effect yet: start all members"
+        )
+        return Explanation(text, Reason.NO_VOTE_IN_COMPARISONS) if self._audit.doubt_index else None
+
+    def serve(self, last_index: LogIndex, *, can_be_confirmed: bool) -> None:
+        """Record the doubt about the replay up to this entry, because calls no longer wait for a confirmation."""
+        if self.index:
+            self._warn(last_index)
+            self._audit.doubt_index = self.index if can_be_confirmed else 0
+
+    # -- weighing it
+
+    @property
+    def _replay_end(self) -> LogIndex:
+        """The first entry at which a comparison covers all that the node has replayed or restored."""
+        return max(self._progress.replayed_index, self._progress.restored_index + 1, self._audit.doubt_index)
+
+    @property
+    def views(self) -> list[StateView]:
+        """The node's comparisons of its whole state since the replay."""
+        return [view for view in self._reports.views.values() if view.point_index >= self._replay_end]
+
+    @property
+    def is_weighing(self) -> bool:
+        """Whether there is a doubt, and no difference that takes precedence."""
+        return self.index > 0 and not self._stages.differs
+
+    @property
+    def awaited_index(self) -> LogIndex:
+        """The entry after which the members must compare their states to weigh the doubt, or 0 if they need not."""
+        if not self.is_weighing or self.views:
+            return 0
+        # Ask for a further comparison if this node was too busy for the last one.
+        comparer, point_index = self._comparer, self._comparer.point_index
+        has_tried = comparer.checksums or comparer.failed_point_index == point_index
+        return max(self._replay_end, 0 if has_tried or self._context.saver.is_busy else point_index + 1)
+
+    @property
+    def _may_have_ended(self) -> bool:
+        """Whether this node may have yet to apply an entry that ends its doubt.
+
+        A former leader or this node may have appended one, or a member's report may have overtaken it.
+        """
+        raft, reached = self._context.raft, (self._local.time.term, self._progress.applied_index)
+        reported = max((each.settled_index for each in self._reports.latest.values()), default=0)
+        return raft.leader_id is None or reached < max(self._logged_end, (raft.current_term, reported))
+
+    def weigh(self) -> Outcome:
+        """Return what the members' present reports mean for the doubt."""
+        reports, progress = self._reports, self._progress
+        # Calls wait for the first comparison in any case, because it may contradict the replay.
+        is_early = self._may_have_ended or (self._stages.is_unchecked and not self.views)
+        if not self.is_weighing or progress.is_restoring or is_early:
+            return Outcome("wait")
+        return weigh_doubt(
+            self.index,
+            self.views,
+            reports.latest,
+            reports.peers,
+            lacks_member=len(reports.peers) < len(self._context.raft.link_peers),
+            is_served=not self._stages.is_unchecked,
+            has_new_command=progress.command_index > progress.replayed_index,
+            leader=self._context.raft.leader_id,
+        )
+
+    def review(self) -> None:
+        """End the doubt if the reports allow that, and otherwise keep its record up to date."""
+        outcome, audit = Outcome("wait") if self._repair.is_running else self.weigh(), self._audit
+        context, raft = self._context, self._context.raft
+        if outcome.kind == "confirmed":
+            self.rely_on(outcome.member, is_copy=False)
+            self.end()
+        elif outcome.kind == "best":
+            entry = ChecksumEntry(program=context.program, doubt_index=self.index)
+            note = entry.encode(max_entry_bytes(context))
+            if raft.role_name == "leader" and raft.link_peers and note:
+                context.engine.keep_time(note)
+                self._logged_end = raft.current_term, raft.log.last_index
+                self.await_end()
+            else:  # No member can be late, or no leader can log the end.
+                self._accept()
+        elif audit.doubt_index:
+            awaits_state = not self.is_weighing or better_members(self._reports.latest, audit.doubt_index)
+            audit.doubt_limit_index = 0 if awaits_state else self._progress.applied_index
+            audit.write()
+        if 0 < self.end_deadline_ns <= context.clock.now_ns() and not self._may_have_ended:
+            self.end_deadline_ns = 0
+            self._on_changed()
+
+    # -- its end
+
+    def await_end(self) -> None:
+        """Let calls wait for the entry that ends the doubt, so that no crash undoes what they are told.
+
+        The wait has a deadline, because a leader that knows of a more original state appends no such entry.
+        """
+        if self._audit.doubt_index:
+            self.end_deadline_ns = self._context.after_timeouts(1)
+            self._on_changed()
+
+    def passed_end(self, index: LogIndex, entry: ChecksumEntry) -> None:
+        """Apply the committed entry by which a leader has ended its doubt. A restart applies it again."""
+        accepted = entry.program, entry.doubt_index
+        # A node without a checkpoint may not know of the edit yet, so `doubt_index` could be 0.
+        own = self._context.program, self._audit.doubt_index or self.unchecked_index
+        # One program gives the same state from the same command on, but states of the lowest rank may have any past.
+        is_comparable = entry.doubt_index != WHOLE_LOG or self._logged_end == (self._local.time.term, index)
+        is_same = is_comparable and own == accepted
+        if is_same and not (self._stages.differs or self._repair.is_running):
+            self._comparer.confirmed_index = self.settled_index = index
+            self._accept()
+        elif self.unchecked_index > entry.doubt_index and self._audit.served_replay != accepted:
+            # The leader's replay now counts as original, and this state may lack it.
+            self.unchecked_index = WHOLE_LOG
+
+    def _accept(self) -> None:
+        """End the doubt without a confirmation."""
+        if not self.unverified_index:
+            self._warn(self._replay_end)
+        self.end()
+        # Save at once, because the log has checksums of this state, but no member may have a checkpoint of it. After a
+        # crash, a further edit would be refused if its snapshots have other bytes.
+        self._checkpoints.save_again()
+        self._checkpoints.tick()
+
+    def end(self) -> None:
+        """Let the state count as original from now on."""
+        if self._audit.doubt_index:
+            self._audit.doubt_index, self.settled_index = 0, self._progress.applied_index
+            self._audit.write()
+        self._stages.trust()
+        self._on_changed()
+
+    # -- states of other members
+
+    def installing(self) -> None:
+        """Drop the doubt of the state that the leader's snapshot replaces. `received` learns that of the snapshot."""
+        self._audit.doubt_index = self.unchecked_index = 0
+        self._snapshot_source = self._context.raft.leader_id
+
+    def received(self, peer: NodeId, report: StateReport) -> None:
+        """Inherit the doubt of a snapshot that this node has installed."""
+        if peer == self._snapshot_source and report.is_trusted and self._local.is_in_memory:
+            self._snapshot_source = None
+            if 0 < doubt_of(report) <= self._context.snapshot_index:
+                self._audit.doubt_index = doubt_of(report)
+
+    def rely_on(self, member: NodeId | None, *, is_copy: bool = True) -> None:
+        """Note that the state was copied from this member, or is trusted because it equals that member's."""
+        if self._local.is_in_memory:  # Data on disk has flags for this purpose (`stored.history`).
+            self._relies_on, self.unverified_index = member, 0
+            if is_copy:
+                self._saved_index, self._audit.served_replay = 0, None
+            self.inherit_warning()
+
+    @property
+    def awaits_report(self) -> bool:
+        """Whether the member on which this node relies has yet to say how its own replay has ended."""
+        return self._relies_on is not None and self._relies_on in self._reports.peers
+
+    def inherit_warning(self) -> None:
+        """Warn if the member on which this node relies has an unverified replay, because both have the same data."""
+        report = None if self._relies_on is None else self._reports.latest.get(self._relies_on)
+        if report is not None and report.is_trusted:
+            self._relies_on = None
+            if report.unverified_index > self._saved_index:
+                self._warn(report.unverified_index)
+
+    def _warn(self, index: LogIndex) -> None:
+        self._relies_on, self.unverified_index = None, index
+        why = (
+            f"an edited program has executed the last commands up to entry {index:,} again, and no member could "
+            "confirm their effect: check the data that they have written"
+        )
+        self._context.log("warning", "replay_unverified", index=index, why=why)
+
+    @property
+    def _is_edited(self) -> bool:
+        """Whether there is evidence that another program has acknowledged some of the replayed commands.
+
+        A node that was killed before its first checkpoint can only learn that from the members.
+        """
+        return self._comparer.is_changed or any(
+            each.program not in (0, self._context.program)
+            or self._progress.restored_index < each.changed_index < JOINED
+            for each in self._reports.latest.values()
+        )
