@@ -6,6 +6,7 @@ import xml.etree.ElementTree as ET
 
 import pytest
 
+from support.ports import free_addresses
 from support.waiting import HANG_S
 from tests.sim.plugin.runs import HEAD, printed, run, run_pytest
 
@@ -21,7 +22,6 @@ def test_correct(cluster):
 """
 WRONG = """
 class TestHash:
-    @pytest.mark.xdist_group("group")
     @pytest.mark.parametrize("key", ["a::b c"])
     @pytest.mark.simulate(seeds=1, size=1)
     def test_wrong(self, cluster, key):
@@ -44,7 +44,7 @@ def shared(pytestconfig):
 """
 
 
-@pytest.mark.parametrize("options", [(), ("-n2", "--dist=loadgroup", "-v")], ids=["alone", "xdist"])
+@pytest.mark.parametrize("options", [(), ("-n2", "-v")], ids=["alone", "xdist"])
 def test_second_runs_come_last_and_their_failure_is_reported_everywhere(run, pytester, options):
     pytester.makeconftest(SHARED)
     result = run(CORRECT + WRONG + "\ndef test_plain(): pass", "--junitxml=junit.xml", *options)
@@ -53,9 +53,9 @@ def test_second_runs_come_last_and_their_failure_is_reported_everywhere(run, pyt
     assert result.ret == pytest.ExitCode.TESTS_FAILED
     assert f"FAILED test_it.py::TestHash::{NAME}" in printed(result)
     (case,) = ET.parse(pytester.path / "junit.xml").findall(".//testcase[failure]")
-    assert case.get("name").startswith(NAME)
+    assert case.get("name") == f"{NAME}[second run]"
     assert DIFFERS in case.find("failure").text
-    assert NAME in (pytester.path / ".pytest_cache/v/cache/lastfailed").read_text()
+    assert f'{NAME}"' in (pytester.path / ".pytest_cache/v/cache/lastfailed").read_text()
 
 
 def test_first_failure_ends_the_second_runs_and_can_be_repeated(run):
@@ -75,16 +75,30 @@ def test_no_second_run_follows_an_early_stop(run, pytester, error, code):
 
 
 OPTIONS = """
-def pytest_addoption(parser):
-    parser.addoption("--slow", action="store_true")
-    parser.addoption("--database", required=True)
+import socket
 
-def pytest_runtest_setup(item):
-    assert (item.config.option.slow, item.config.option.database) == (True, "for tests")
+def pytest_addoption(parser):
+    parser.addoption("--shard", type=int)
+    parser.addoption("--mock-port", type=int)
+    parser.addoption("--results")
+
+def pytest_configure(config):
+    global server, results
+    server = config.option.mock_port and socket.create_server(("127.0.0.1", config.option.mock_port))
+    results = config.option.results and open(config.option.results, "w", buffering=1)
+
+def pytest_collection_modifyitems(config, items):
+    del items[: config.option.shard or 0]
+
+def pytest_runtest_logreport(report):
+    if results:
+        print(report.nodeid, file=results)
 """
 UNRELATED = """
 import logging, os
 assert "LEFT_BEHIND" not in os.environ
+
+def test_of_another_shard(): pass
 
 def test_unrelated():
     logging.warning("of the first run")
@@ -93,40 +107,82 @@ def test_unrelated():
 """
 
 
-def test_second_run_has_the_options_of_the_project_and_keeps_the_log(pytester):
-    pytester.makeini("[pytest]\naddopts = --ff -m 'not simulate' -k nothing\nlog_file = log")
-    pytester.makepyfile(**{"a/conftest": OPTIONS, "a/test_it": HEAD + WRONG + UNRELATED})
-    result = run_pytest(pytester, "--slow", "a", "-m", "", "--database", "for tests", "-k", "test")
-    assert DIFFERS in printed(result)
+def test_second_run_repeats_no_effect_of_an_option(pytester):
+    pytester.makeini("[pytest]\naddopts = -m 'not simulate' -k nothing\nlog_file = log")
+    pytester.makepyfile(conftest=OPTIONS, test_it=HEAD + UNRELATED + WRONG)
+    options = "--shard=1", "--results=results", f"--mock-port={free_addresses(1)[1][1]}"
+    assert DIFFERS in printed(run_pytest(pytester, *options, "-m", "", "-k", "test"))
+    assert "test_unrelated" in (pytester.path / "results").read_text()
     assert "of the first run" in (pytester.path / "log").read_text()
 
 
-@pytest.mark.parametrize("imports_from_folder", [True, False])
-def test_second_run_has_the_folder_and_the_import_path_of_the_first(pytester, imports_from_folder):
-    check = f"""
-import importlib.util, os, sys
-assert "pytest" in sys.argv[0]
-assert os.path.exists("shop.py") and bool(importlib.util.find_spec("shop")) == {imports_from_folder}
+BLOCKS = """
+import pytest
+
+class Block(pytest.Module):  # pytest-describe has such collectors within a file.
+    def _getobj(self):
+        return self.parent.obj.block
+
+def pytest_pycollect_makeitem(collector, name):
+    if name == "block":
+        block = Block.from_parent(collector, path=collector.path, nodeid=f"{collector.nodeid}::block")
+        block.name = name
+        return block
 """
-    pytester.makeini("[pytest]")
-    pytester.makepyfile(**{"backend/shop": "", "backend/tests/test_it": HEAD + check + WRONG})
-    python = [sys.executable] if imports_from_folder else [sys.executable, "-P"]
-    command = [*python, "-m", "pytest", f"--basetemp={pytester.path / 'basetemp'}"]
-    ended = subprocess.run(
-        command, cwd="backend", capture_output=True, text=True, timeout=HANG_S, check=False
-    )
-    assert f"pytest 'tests/test_it.py::TestHash::{NAME}' --simulate-seed 0" in ended.stdout
 
 
-def test_second_run_knows_its_worker_and_a_skip_there_is_noted(run):
-    source = """
+def test_second_run_finds_a_nested_test_from_a_subfolder_of_a_path_with_brackets(pytester):
+    (folder := pytester.path / "[work]/backend").joinpath("tests").mkdir(parents=True)
+    (folder.parent / "pytest.ini").write_text("[pytest]")
+    (folder / "block.py").write_text(HEAD + WRONG)
+    (folder / "tests/conftest.py").write_text(BLOCKS)
+    (folder / "tests/test_it.py").write_text("import block")
+    command = [sys.executable, "-m", "pytest", f"--basetemp={pytester.path / 'basetemp'}", "tests"]
+    ended = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=HANG_S, check=False)
+    assert f"test_it.py::block::TestHash::{NAME}' --simulate-seed 0" in ended.stdout, ended.stdout
+
+
+FOR_WORKERS = """
 import os
-assert os.environ["PYTEST_XDIST_WORKER_COUNT"] == "1"
-pytestmark = pytest.mark.skipif("config.option.simulate_digests")
+
+def pytest_configure(config):
+    if hasattr(config, "workerinput"):
+        os.environ["DATABASE"] = config.workerinput["workerid"]
+        os.environ["NOT_TEXT"] = chr(0xDCFF)
 """
-    result = run(source + CORRECT, "-n1")
-    result.assert_outcomes(passed=1)
-    assert f"{NOT_REPEATED}test_it.py::test_correct" in printed(result)
+
+
+def test_second_run_has_the_environment_of_its_worker(run, pytester):
+    pytester.makeconftest(FOR_WORKERS)
+    check = "import os\nassert os.environ['DATABASE'] == os.environ['PYTEST_XDIST_WORKER']\n"
+    run(check + CORRECT, "-n1").assert_outcomes(passed=1)
+
+
+SLOW = """
+import pytest
+
+def pytest_addoption(parser):
+    parser.addoption("--slow", action="store_true")
+
+def pytest_collection_modifyitems(config, items):
+    if not config.option.slow:
+        {}
+"""
+
+
+def test_skipped_second_run_is_reported_and_its_advice_works(run, pytester, monkeypatch):
+    pytester.makeconftest(SLOW.format("items[0].add_marker(pytest.mark.skip)"))
+    result = run(WRONG, "--slow", "--junitxml=junit.xml", "-v")
+    result.assert_outcomes(passed=1, skipped=1)
+    assert f"{NOT_REPEATED}test_it.py::TestHash::{NAME}" in printed(result)
+    assert "PYTEST_ADDOPTS" in ET.parse(pytester.path / "junit.xml").find(".//skipped").text
+    monkeypatch.setenv("PYTEST_ADDOPTS", "--slow")
+    assert DIFFERS in printed(run(WRONG))
+
+
+def test_second_run_without_its_test_fails(run, pytester):
+    pytester.makeconftest(SLOW.format("items.clear()"))
+    run(WRONG, "--slow").assert_outcomes(passed=1, failed=1)
 
 
 def test_endless_second_run_fails_its_test(run):

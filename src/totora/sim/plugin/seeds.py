@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any, Final
 import pytest
 
 from .fault_counts import add_counts, pytest_terminal_summary
-from .hash_seeds import add_digests, prepare_second_runs, pytest_load_initial_conftests
+from .hash_seeds import SecondRuns, add_digests
 from .repetition import Repetition
 
 if TYPE_CHECKING:
@@ -41,7 +41,6 @@ __all__ = [
     "pytest_addoption",
     "pytest_collection_modifyitems",
     "pytest_configure",
-    "pytest_load_initial_conftests",
     "pytest_pyfunc_call",
     "pytest_runtest_protocol",
     "pytest_terminal_summary",
@@ -148,7 +147,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         metavar="FILE",
         help="for the plugin's own use: write the hash of each seed's run",
     )
-    group.addoption("--simulate-test", metavar="TEST", help="for the plugin's own use: run only this test")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -162,7 +160,7 @@ def pytest_configure(config: pytest.Config) -> None:
     seeds: int | None = config.getoption("simulate_seeds")
     if seeds is not None and seeds < 1:
         raise pytest.UsageError(f"--simulate-seeds is at least 1, not {seeds}")
-    prepare_second_runs(config)
+    config.pluginmanager.register(SecondRuns(config))
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
