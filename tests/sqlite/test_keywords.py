@@ -64,6 +64,8 @@ USES = """
     DROP VIEW "{1}"
     CREATE TABLE {0} (rollback INTEGER PRIMARY KEY, initially {0}, conflict {0})
     INSERT INTO {0} (rollback) VALUES (1)
+    CREATE INDEX j ON {0} (rollback, conflict)
+    WITH RECURSIVE {0} (rollback) AS (SELECT 1) INSERT INTO t (conflict) SELECT * FROM {0} WHERE 0
     DELETE FROM {0} RETURNING *
     CREATE TABLE totora_u (id INTEGER PRIMARY KEY AUTOINCREMENT, a REFERENCES t ({0}))
     CREATE TABLE u (a CONSTRAINT {0} CHECK (a), b)
@@ -175,7 +177,9 @@ def test_apply_keeps_the_refusals_of_earlier_releases_and_its_advice_works(start
                 assert found == expected, text
                 continue
             refused.add(word)
-            assert ("use a migration" if word == "trigger" else "in double quotes") in str(found), text
+            assert ("use a migration" if word == "trigger" else "in double quotes") in found.__notes__[0], (
+                text
+            )
             (rows,) = run_all(
                 machine, text.replace(word.upper(), "other" if word == "trigger" else f'"{word.upper()}"')
             )
@@ -183,10 +187,34 @@ def test_apply_keeps_the_refusals_of_earlier_releases_and_its_advice_works(start
     assert refused == {"deferred", "rollback", "trigger"}
 
 
+def test_apply_catches_exactly_the_errors_of_earlier_releases(start):
+    """It can store them, so another text would change the effect of an entry. These are the texts of 0.13.0."""
+    rollback = "ROLLBACK would also undo other commands: use ABORT, and totora undoes the failed command"
+    deferred = "a deferred foreign key is checked at the commit, which includes other commands: remove INITIALLY DEFERRED"
+    trigger = "a trigger cannot use sqlite_sequence: change it in the command instead"
+    errors = {
+        "CREATE TABLE t (rollback)": rollback,
+        "CREATE TABLE t (initially deferred)": deferred,
+        "CREATE VIEW v AS SELECT seq AS trigger FROM sqlite_sequence": trigger,
+        # The first reason counts, even if it is a name, and a real one follows.
+        "CREATE TABLE t (rollback REFERENCES t DEFERRABLE INITIALLY DEFERRED)": rollback,
+        "CREATE TABLE t (initially deferred UNIQUE ON CONFLICT ROLLBACK)": deferred,
+        "CREATE VIRTUAL TABLE t USING fts5(rollback, content=items)": rollback,
+    }
+
+    def apply(db):
+        for text, expected in errors.items():
+            with pytest.raises(sqlite3.NotSupportedError) as caught:
+                db.execute(text)
+            assert (caught.value.args, vars(caught.value)) == ((expected,), {}), text
+
+    run_all(start(), apply)
+
+
 def test_tables_and_migrations(start):
     script = "".join(map(script_of, SUSPECTS.split()))
     machine = start(machine_with(script, {2: script}))
-    assert "in double quotes" in str(run(machine, "CREATE TABLE t (rollback)")[0])
+    assert "in double quotes" in run(machine, "CREATE TABLE t (rollback)")[0].__notes__[0]
 
 
 @pytest.mark.parametrize("has_tables", [False, True])
@@ -246,6 +274,10 @@ def test_real_clause_is_refused_beside_such_a_name(served):
     }
     with closing(served[0].connect(timeout=HANG_S, isolation_level=None)) as db:
         db.execute("CREATE TABLE t (rollback, regexp)")
+        with pytest.raises(sqlite3.NotSupportedError, match="the option content"):
+            db.execute("; CREATE VIRTUAL TABLE u USING fts5(rollback, content=t)")
+        with pytest.raises(sqlite3.NotSupportedError, match="use ABORT"):
+            db.execute("CREATE INDEX i ON t (rollback) WHERE RAISE(ROLLBACK, 'no')")
         db.execute("PRAGMA case_sensitive_like = ON")
         for text, reason in clauses.items():
             with pytest.raises(sqlite3.NotSupportedError, match=reason):

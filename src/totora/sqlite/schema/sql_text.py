@@ -65,7 +65,7 @@ _SINGLE_INSERT: Final = re.compile(
 )
 """Matches a statement that adds at most one row and changes no other, once its parentheses are emptied."""
 
-_ENDS_BATCH: Final = (
+REFUSAL_OF_ROLLBACK: Final = (
     "ROLLBACK would also undo other commands: use ABORT, and totora undoes the failed command"
 )
 _OWN_SETTINGS: Final = "totora sets the PRAGMAs: to read a table's columns, use pragma_table_info()"
@@ -81,22 +81,17 @@ _REFUSED_BEGINNINGS: Final = {
     "vacuum": "VACUUM cannot run on the file of a node: SQLite reuses its free pages",
 }
 _REFUSED_PAIRS: Final = {
-    ("or", "rollback"): (("insert", "update"), _ENDS_BATCH),
-    ("conflict", "rollback"): (("on",), _ENDS_BATCH),
-    ("(", "rollback"): (("raise",), _ENDS_BATCH),
+    ("or", "rollback"): (("insert", "update"), REFUSAL_OF_ROLLBACK),
+    ("conflict", "rollback"): (("on",), REFUSAL_OF_ROLLBACK),
+    ("(", "rollback"): (("raise",), REFUSAL_OF_ROLLBACK),
     _DEFERRING: (("deferrable",), REFUSAL_OF_DEFERRING),
 }
 """For the last two tokens of each refused clause, the words that can begin it, and the reason.
 
 After any other word, the pair ends with a name, as in `WHERE failed OR rollback`.
 """
-_BEFORE_TABLE: Final = frozenset(("table", "view", "exists", "into", "references", "with", "."))
+_BEFORE_TABLE: Final = frozenset(("table", "view", "exists", "into", "references", "with", "recursive", "."))
 """The tokens after which `raise (` is a table with its columns."""
-
-REFUSAL_OF_KEYWORD: Final = (
-    "in `apply`, totora takes the name rollback or deferred for a keyword here: put it in double quotes"
-)
-"""The refusal of a name that only looks like a refused clause; see `CommandConnection.accepts_keywords`."""
 
 
 def tokens_of(sql: str, is_early: bool = False) -> Iterator[str]:
@@ -407,26 +402,27 @@ def is_about_trigger(sql: str) -> bool:
     return "trigger" in islice(words, 2)
 
 
-def refusals_in_command(tokens: list[str]) -> Iterator[str]:
-    """Yield the reasons against a statement that its text shows. REFUSAL_OF_KEYWORD comes last, so it hides no other."""
+def refusals_in_command(tokens: list[str], *, accepts_keywords: bool = False) -> Iterator[str]:
+    """Yield the reasons against a statement that its text shows.
+
+    accepts_keywords: allow names that only look like a refused clause; see `CommandConnection.accepts_keywords`.
+    """
     if tokens[:1] == ["explain"]:
         yield REFUSAL_OF_FILE_DETAIL.format("EXPLAIN")
     is_virtual_table = tokens[:2] == ["create", "virtual"]
-    has_keyword_as_name = False
     for at, (token, following) in enumerate(pairwise(tokens)):
         if (token, following) in _REFUSED_PAIRS:
             beginnings, refusal = _REFUSED_PAIRS[token, following]
-            if tokens[at - 1] in beginnings and not (token == "(" and tokens[at - 2] in _BEFORE_TABLE):
+            # The first parenthesis of CREATE INDEX follows its table too.
+            is_of_index = "index" in tokens[:3] and "(" not in tokens[:at]
+            is_column = token == "(" and (is_of_index or tokens[at - 2] in _BEFORE_TABLE)
+            if not accepts_keywords or (tokens[at - 1] in beginnings and not is_column):
                 yield refusal
-            else:
-                has_keyword_as_name = True
         if is_virtual_table and following == "=" and token not in _OPTIONS:
             yield (
                 f"the option {token} is refused, because an index that disagrees with its text looks like a damaged "
                 "file: let the full-text table keep its own copy of the text"
             )
-    if has_keyword_as_name:
-        yield REFUSAL_OF_KEYWORD
 
 
 def unquoted(token: str) -> str:
