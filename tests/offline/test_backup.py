@@ -500,3 +500,13 @@ def test_backup_of_a_directory_begins_with_the_last_snapshot_up_to_its_entry() -
             with open_backup(target, name) as backup:
                 assert backup.verify().details.first_index == base + 1
                 assert list(backup.batches()) == [each for each in log() if each.first_index > base]
+
+
+def test_backup_leaves_little_space_alone_but_tries_a_disk_that_reports_none(monkeypatch) -> None:
+    """Root can still write to the reserved blocks of ext4 then."""
+    writer = BackupWriter(MemoryDisk(), "backup", details_of(None))
+    monkeypatch.setattr(MemoryDisk, "free_bytes", lambda _: 0)
+    writer.write_piece(bytes(1 << 20))
+    monkeypatch.setattr(MemoryDisk, "free_bytes", lambda _: 1 << 20)
+    with pytest.raises(StorageError, match="space"):
+        writer.write_piece(bytes(1 << 20))

@@ -350,8 +350,9 @@ class BackupWriter:
         with self._writing():
             size_bytes = sum(map(len, pieces))
             # A node may use this disk too, so leave room for its commits. The disk is asked once for each MiB.
+            # If it reports 0, the write decides, because root can still use the reserved blocks of ext4.
             is_due = (self._end + size_bytes) >> 20 > self._end >> 20
-            if is_due and self._disk.free_bytes() < size_bytes + COMMIT_BYTES:
+            if is_due and 0 < self._disk.free_bytes() < size_bytes + COMMIT_BYTES:
                 raise OSError(errno.ENOSPC, "too little space left")
             self._file.pwrite(pieces, self._end)
             self._end += size_bytes
