@@ -15,7 +15,7 @@ from tests.machinery.sources import SETTINGS, OneNode, loader
 from tests.released.release import programs, python
 from totora import Client, ConfigurationError, InvalidRequest, Node, Settings, VersionTooNew, check_upgrade
 from totora.raft.client.diagnosis import describe_replaced
-from totora.sim import Cluster
+from totora.sim import Cluster, Divergence
 from totora.sim.world import SEGMENT_BYTES
 
 
@@ -102,20 +102,14 @@ def with_methods(page, table, column):
 
 
 def with_prefix(source):
-    # The simulator compares the attributes of two releases that have the same version. So `notes` is one only when used.
-    source = replaced(source, r"    def __init__", r"    notes = 0\n\g<0>")
+    source = replaced(source, *IN_MEMORY["create"])
     source = replaced(
         source,
         r"def apply.*\n",
         r"\g<0>        if page[0] == '/': self.notes += int(page[1:]); return self.notes\n",
     )
-    source = replaced(source, r"\.encode\(\)\]", ".encode(), b'%d' % self.notes]")
-    return replaced(
-        source,
-        r"(?s)(def restore.*?\n).*",
-        r"\1        counts, notes, *_ = *map(json.loads, parts), 0\n"
-        r"        self.__dict__ = {'counts': counts} | ({'notes': notes} if notes else {})\n",
-    )
+    source = replaced(source, r"\.encode\(\)\]", ".encode()] + ([b'%d' % self.notes] if self.notes else [])")
+    return replaced(source, r"counts, \*_ = parts", "counts, notes, *_ = *parts, 0; self.notes = int(notes)")
 
 
 class Case(NamedTuple):
@@ -265,6 +259,16 @@ def test_machine_survives_its_second_release(load, key, takes_snapshots):
     release_twice(load, source, name, CASES[key], takes_snapshots=takes_snapshots)
 
 
+@pytest.mark.ci
+def test_old_command_must_not_change_a_new_attribute(load):
+    def edit(source):
+        return replaced(with_prefix(source), r"def apply.*\n", r"\g<0>        self.notes += 1\n")
+
+    key = "websocket_service:Views"
+    with pytest.raises(Divergence, match=r"differ at \.notes: "):
+        release_twice(load, up_to_class(machines()[key], "Views"), "Views", CASES[key]._replace(edit=edit))
+
+
 UNTAGGED = """
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -290,14 +294,17 @@ DATACLASS = "@dataclass\nclass Add: count: int"
         (DATACLASS, DATACLASS, "array_like=True"),
         ("class Add(Struct, array_like=True): count: int", "class Add(NamedTuple): count: int", ""),
         ("Add = int", "Add = int", ""),
+        ("Add = dict[str, int]", "Add = dict[str, int]", "array_like=True"),
+        ("Add = tuple[str, int]", "Add = tuple[str, int]", ""),
     ],
-    ids=["struct", "dataclass", "array", "number"],
+    ids=["struct", "dataclass", "array", "number", "dict", "tuple"],
 )
 def test_machine_without_tags_gets_a_second_command(load, released, kept, options):
     types = f"{kept}\n@evolved(since=2)\nclass Reset(Struct, tag=True, {options}): pass"
     second = UNTAGGED.format(types, "Add | Reset")
+    value = "{'a': 1}" if "dict" in released else "('a', 1)" if "tuple" in released else "Add(1)"
     case = Case(
-        lambda _: second, "apply(Add(1))", "query(None) == n", ("apply(Reset())",), "query(None) == 0"
+        lambda _: second, f"apply({value})", "query(None) == n", ("apply(Reset())",), "query(None) == 0"
     )
     release_twice(load, UNTAGGED.format(released, "Add"), "Total", case)
 
