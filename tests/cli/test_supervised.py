@@ -85,7 +85,7 @@ def test_changed_replay_may_pass_because_a_member_can_supply_the_state(caplog):
             note_start()
             raise ReplayMismatch("entry 5 has another result", 5)
 
-    with pytest.raises(Failed, match="--accept-replay 5") as raised:
+    with pytest.raises(Failed, match=r"accept_replay=5\) or --accept-replay 5$") as raised:
         command.main(["--supervised"], standalone_mode=False)
     assert not isinstance(raised.value, Misconfigured)
 

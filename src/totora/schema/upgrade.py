@@ -22,23 +22,11 @@ run.
 
 def command_remedy(program: Catalog, next_version: int) -> str:
     """Return the advice for a changed command that no declaration allows, in the terms of this kind of program."""
-    back = "go back to the former type"
     if _has_methods(program):
-        return f"{back}, or add another command with @command(since={next_version})"
-    new = f"add a struct with a tag and @evolved(since={next_version})"
-    untagged = program.commands.get("")
-    if untagged is None or untagged.schema.kind in ("int", "float"):
-        return f"{back}; for a new kind of entry, {new}"
-    if untagged.schema.kind in ("plain str", "plain bytes"):
-        return (
-            f"{back}; it cannot get a tag, so begin a new kind of entry with a prefix that no stored one has"
-        )
-    if (record := untagged.schema.root) is None:
-        return back
-    # msgspec allows no struct without a tag in a union with other structs. These classes have the same encoding.
-    kind, layout = ("NamedTuple", "") if record.in_order else ("dataclass", ", with array_like=True")
+        return f"go back to the former type, or add another command with @command(since={next_version})"
     return (
-        f"{back}; it cannot get a tag, so for a new kind of entry declare it as a {kind}, and {new}{layout}"
+        f"go back to the former type; for a new kind of entry, add a struct with a tag and @evolved(since={next_version}), "
+        'or see "Commands without a tag" in the guide if the former type has none'
     )
 
 
@@ -202,11 +190,7 @@ class Upgrade:
             latest = self._now.commands[name].schema
             conflicts = SchemaComparison(former, latest, Use.VALUES, self.next_version).conflicts
         for found in conflicts:
-            yield found.conflict(name, self._remedy())
-
-    def _remedy(self) -> str:
-        # How entries without a tag can be extended depends on their stored type, which the new program has changed.
-        return command_remedy(self._former if "" in self._former.commands else self._now, self.next_version)
+            yield found.conflict(name, command_remedy(self._now, self.next_version))
 
     def _missing(self, name: str) -> Iterator[Conflict]:
         removed = self._former.commands[name].removed
@@ -220,7 +204,7 @@ class Upgrade:
             yield Conflict(f"{name} was removed: keep it under that name; to refuse its calls, write {mark}")
         elif not self._now.objects or not owner:
             change = f"{name} was removed" if name else "the entry type had no tag, and now has one"
-            yield Conflict(f"{change}: {self._remedy()}")
+            yield Conflict(f"{change}: {command_remedy(self._now, self.next_version)}")
         elif removed:
             yield self._deleted(what, removed)
         elif is_object:

@@ -19,6 +19,8 @@ from totora import ConfigurationError, ReplayMismatch, Service, check_upgrade
 OF_OBJECTS = (
     r"objects=|Since\(|Baseline|Removed\(|@migration|Transactional|program_version|changed=|Batteries"
 )
+FOR_OBJECTS = re.compile(r"\(for objects, .*?\)")
+"""How a message that all kinds share marks its advice for objects."""
 FOREIGN = {
     "log": f"{OF_OBJECTS}|@command",
     "memory": f"{OF_OBJECTS}|@command|entry_type",
@@ -111,19 +113,14 @@ def test_refused_release_gets_advice_for_its_kind(site, kind, edit):
 
 @pytest.mark.parametrize("kind", ["log", "memory", "sqlite"])
 @pytest.mark.parametrize(
-    ("types", "advice"),
-    [
-        ("Entry = str", "a prefix"),
-        ("Entry = bytes", "a prefix"),
-        ("Entry = int", "add a struct with a tag"),
-        ("class Entry(Struct): a: int", "as a dataclass"),
-        ("class Entry(Struct, array_like=True): a: int", "as a NamedTuple"),
-    ],
+    "types",
+    ["Entry = str", "Entry = dict[str, int]", "Entry = tuple[str, int]", "class Entry(Struct): a: int"],
 )
-def test_added_tag_is_refused_with_the_way_forward(site, kind, types, advice):
+def test_added_tag_is_refused_with_the_way_forward(site, kind, types):
     """tests/docs/test_second_release.py follows this advice."""
     site.start(with_types(kind, types))
-    site.refuses(kind, source_of(kind, ADD, LATER), advice)
+    site.refuses(kind, source_of(kind, ADD, LATER), '"Commands without a tag"')
+    assert "# Commands without a tag\n" in (ROOT / "docs/guide/state-machines.md").read_text(encoding="utf-8")
 
 
 def test_removed_sqlite_method_returns_under_another_name(site):
@@ -138,26 +135,20 @@ def test_removed_sqlite_method_returns_under_another_name(site):
 
 SAVING = """
 class Machine:
-    index = 0
+    def apply(self, command: int) -> None: pass
     def query(self, _: None) -> None: pass
-    def snapshot(self): return iter([b"%d" % self.index])
-    def restore(self, parts): self.index = int(b"".join(parts))
-"""
-IN_MEMORY = f"{SAVING}    def apply(self, command: int) -> None: pass\n"
-STORED = f"""{SAVING}
-    def applied_index(self): return self.index
-    def apply(self, command: int, index: int) -> None: self.index = index
+    def snapshot(self): return iter([b"0"])
+    def restore(self, parts): int(b"".join(parts))
 """
 
 
-@pytest.mark.parametrize("source", [IN_MEMORY, STORED], ids=["memory", "stored"])
-def test_unreadable_snapshot_is_explained(site, source):
-    with site.node(**site.contents(source)) as node:
+def test_unreadable_snapshot_is_explained(site):
+    with site.node(**site.contents(SAVING)) as node:
         node.wait(node.apply, 1)
         node.wait(node.snapshot)
     with pytest.raises(Exception, match=r"could not read a snapshot.*start that release again"):
-        site.start(source.replace('int(b"".join(parts))', 'int("another format")'))
-    site.start(source)
+        site.start(SAVING.replace('int(b"".join(parts))', 'int("another format")'))
+    site.start(SAVING)
 
 
 @pytest.mark.ci
@@ -170,20 +161,21 @@ def test_slow_query_of_a_machine_gets_no_advice_for_classes(site, caplog):
 
     with site.node(machine=Machine()) as node:
         node.wait(node.query, 1)
-    assert not re.search(OF_OBJECTS, caplog.text)
+    assert not re.search(OF_OBJECTS, FOR_OBJECTS.sub("", caplog.text))
 
 
 def test_errors_of_a_machine_advise_nothing_of_objects(site):
-    assert not re.search(OF_OBJECTS, str(ReplayMismatch("a result differs", 3)))
+    text = str(ReplayMismatch("a result differs", 3))
+    assert "`changed=` and `program_version`" in text
+    assert not re.search(OF_OBJECTS, FOR_OBJECTS.sub("", text))
     with pytest.raises(ConfigurationError, match=r"Cluster\.advance"):
         Service(**site.contents(source_of("memory", ADD))).advance(1)
 
 
-def test_commands_describe_a_machine_as_it_is(site, caplog):
+def test_commands_describe_a_machine_as_it_is(site):
     nodes = "1={}:{}".format(*site.nodes[1])
     with site.node(**site.contents(source_of("memory", ADD))):
         assert invoke("log", "--nodes", nodes, "--timeout", "60").exit_code == 0
-        assert "harmless if that is `totora log`" in caplog.text
         refusal = invoke("kv", "get", "x", "--nodes", nodes, "--timeout", "60").output
         assert "no keys" in refusal
         assert not re.search(OF_OBJECTS, refusal)

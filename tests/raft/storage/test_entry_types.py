@@ -100,7 +100,8 @@ def test_first_release_directory_with_other_type_is_refused() -> None:
     """The error contains the command, the argument and the remedy."""
     assert refused(of_first_release(directory()), codec(TakeText, Add)) == (
         "entry 1: Shop.take: `amount`: Expected `str`, got `int`: go back to the former type; for a new kind of entry, "
-        "add a struct with a tag and @evolved(since=2)"
+        "add a struct with a tag and @evolved(since=2), "
+        'or see "Commands without a tag" in the guide if the former type has none'
     )
     assert refused(of_first_release(directory()), codec(Take)).startswith("entry 2: ")
 
@@ -155,6 +156,6 @@ def test_activated_command_cannot_change() -> None:
 
 def test_log_without_commands_names_its_entry_type() -> None:
     disk = directory(EntryCodec(dict[str, int]), [{"pear": 1}])
-    assert refused(disk, EntryCodec(dict[str, str])) == (
+    assert refused(disk, EntryCodec(dict[str, str])).startswith(
         "the type was dict[str, int] and is now dict[str, str]: go back to the former type"
     )

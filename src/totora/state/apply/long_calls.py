@@ -8,7 +8,7 @@ from typing import Final, Protocol
 
 from ...ports import CallThreads, Clock, Watch
 from ...types import LogIndex
-from ..supervision.naming import Activity, Kind, Naming
+from ..supervision.naming import Activity, Naming
 from .local_machine import LocalMachine
 
 DECODING: Final = object()
@@ -62,9 +62,8 @@ class LongCalls:
     def _current(self) -> Activity | None:
         index, command, query = self._applied_index(), self.command, self.query
         if query is not None:
-            kind: Kind = "query of an object" if self._local.signature.has_objects else "query"
             is_short = self._local.is_transactional(query)
-            return Activity("short query" if is_short else kind, type(query).__name__, index)
+            return Activity("short query" if is_short else "query", type(query).__name__, index)
         if (job := self.job) is not None:
             return Activity("short command", job.name, index)
         if not self.is_applying:
