@@ -1,6 +1,7 @@
 """A process may end while the thread of a node or a client still runs."""
 
 import platform
+import sys
 
 import pytest
 
@@ -24,7 +25,7 @@ async def set_timers():
 def last_handler():
     client.wait(client.propose, "late")
     print(*(entry.value for entry in client.entries()))
-    for each in node, client:
+    for each in node, client, Client(addresses, entry_type=str).__enter__():
         each.wait(set_timers)
     time.sleep(0.05)  # An idle event loop now waits outside of Python.
 
@@ -36,6 +37,7 @@ libc.__cxa_atexit(libc.sleep, 1, None)
 
 @pytest.mark.ci
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="it delays the exit with a function of glibc")
+@pytest.mark.skipif((3, 12) <= sys.version_info < (3, 12, 3), reason="no thread starts in an exit handler")
 def test_open_client_serves_exit_handlers_and_does_not_crash_the_exit(tmp_path):
     pytest.importorskip("uvloop")
     assert script(PROGRAM, str(tmp_path), is_new=True) == "late\n"

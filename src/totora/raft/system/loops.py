@@ -14,13 +14,14 @@ from .native_threads import uses_gevent
 def new_event_loop(*, use_uvloop: bool = True) -> asyncio.AbstractEventLoop:
     """Create an event loop, with uvloop if that is wanted and installed.
 
-    uvloop is never used with gevent, because it would block the greenlets.
+    uvloop is never used with gevent, because it would block the greenlets. Nor is it used once the main thread has
+    returned, because the exit handlers that keep it from crashing the process may have run already.
     """
-    if use_uvloop and not uses_gevent():
+    if use_uvloop and not uses_gevent() and threading.main_thread().is_alive():
         try:
             import uvloop
         except (ImportError, RuntimeError):
-            # uvloop is not installed, or the main thread has returned, after which its import raises RuntimeError.
+            # uvloop is not installed, or its import has failed because the main thread has returned just now.
             pass
         else:
             return uvloop.new_event_loop()
