@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from totora.raft.core.messages import DataReport, Provenance, StateReport, StateView
-from totora.state.replica.judging.doubt import WHOLE_LOG, weigh_doubt
+from totora.state.replica.judging.doubt import weigh_doubt
 
 VIEW = StateView(20, 0, False, 19, snapshot_checksum=7)
 ORIGINAL = StateReport(is_trusted=True, applied_index=30, provenance=Provenance(judged_index=30))
@@ -19,7 +19,7 @@ TRAITS = {
     "quarantined": {"is_quarantined": True},
     "classes": {"provenance": None},
     "gone": {},
-    **{f"doubt-{index}": {"data": DataReport(index - 1, None, 0, 0, "")} for index in (1, 5, 10, 11, 15)},
+    **{f"doubt-{index}": {"data": DataReport(index - 1, None, 0, 0, "")} for index in (5, 10, 11, 15)},
 }
 
 # A member is "absent" or "silent" if it has never reported, and "absent" or "gone" if it is not connected.
@@ -53,7 +53,7 @@ calls-wait new-command | doubt-10 | absent | wait
 - | doubt-10 | doubt-10 gone | wait
 - | doubt-10 | silent | wait
 - | doubt-10 | lagging | wait
-- | other doubt-11 | same doubt-15 | wait
+- | other doubt-11 | same doubt-15 | best
 - | doubt-10 | same unchecked | wait
 - | other | comparing | wait
 uncompared | other | other | wait
@@ -67,9 +67,11 @@ new-command follows-2 | diverged | absent | best
 new-command | same doubt-15 | absent | best
 new-command | same doubt-15 | silent | wait
 new-command | same doubt-15 | other gone | wait
-lowest-rank | doubt-1 | doubt-1 | best
-lowest-rank follows-2 | doubt-1 | doubt-1 | wait
-lowest-rank follows-2 | other | doubt-1 | copy
+follows-2 | doubt-10 | doubt-5 | wait
+follows-2 | doubt-5 | doubt-10 | wait
+follows-2 | doubt-5 | doubt-5 | best
+follows-2 | other doubt-11 | same doubt-15 | wait
+- | same doubt-15 | absent | wait
 """
 
 
@@ -84,7 +86,7 @@ def test_outcome_of_a_doubt(row):
     connected = [id for id, traits in enumerate(members, 2) if not {"absent", "gone"} & set(traits)]
     views = [] if "uncompared" in own else [VIEW]
     outcome = weigh_doubt(
-        WHOLE_LOG if "lowest-rank" in own else 10,
+        10,
         views,
         reports,
         connected,

@@ -8,14 +8,11 @@ docs/design/divergence.md#replays has the invariants.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from typing import Final, Literal, NamedTuple
+from typing import Literal, NamedTuple
 
 from ....raft.core.messages import StateReport, StateView
 from ....types import LogIndex, NodeId
-from ..repairing.verdict import better_members, is_flagged, most_original
-
-WHOLE_LOG: Final = 1
-"""The doubt of a state that ranks below all others. No command has this index, because a leader's own entry comes first."""
+from ..repairing.verdict import better_members, doubt_of, is_flagged, most_original
 
 
 class Outcome(NamedTuple):
@@ -53,15 +50,14 @@ def weigh_doubt(
     # A follower leaves the decision to its leader, because that may reach an original that the follower does not.
     follows = any(id == leader and not each.diverged for id, each in usable.items())
     has_moved_on = is_served and has_new_command and not follows
-    has_heard = reports.keys() >= set(connected)
+    # An absent or lagging member may have the original state. After a new command that no longer matters, because that
+    # member can only replay what this state has acknowledged.
+    knows_all = not lacks_member and all(each.applied_index >= index for each in usable.values())
+    may_end = reports.keys() >= set(connected) and (knows_all or has_moved_on)
     if not (better := better_members(usable, index)):
-        if follows and index == WHOLE_LOG:
-            # States of this rank may differ from each other, so all but the leader's need a confirmation or a copy.
-            return Outcome("wait")
-        # An absent or lagging member may have the original state. After a new command that no longer matters, because
-        # that member can only replay what this state has acknowledged.
-        knows_all = not lacks_member and all(each.applied_index >= index for each in usable.values())
-        return Outcome("best" if has_heard and (knows_all or has_moved_on) else "wait")
+        # Equally original states may differ, if different programs have replayed them. Only the leader chooses one.
+        is_tied = any(doubt_of(each) == index for each in usable.values())
+        return Outcome("best" if may_end and not (follows and is_tied) else "wait")
 
     present = {id: each for id, each in better.items() if id in connected}
     sources = sorted(most_original({id: each for id, each in present.items() if each.is_trusted}))
@@ -71,9 +67,9 @@ def weigh_doubt(
         if _states(views) & _states(reports[id].views):
             if not is_flagged(reports[id]):
                 return Outcome("confirmed", id)
-            # That member is in doubt too, so it confirms nothing, and a copy would change nothing. A new command
-            # then ends the doubt here, or a leader and its more original follower would wait for each other.
-            return Outcome("best" if has_moved_on and has_heard and id in most_original(better) else "wait")
+            # That member is in doubt too, so it confirms nothing, and a copy would change nothing. A leader ends its
+            # doubt all the same, or it and its more original follower would wait for each other.
+            return Outcome("best" if may_end and not follows and id in most_original(better) else "wait")
     # A member that has yet to reach the comparison may still confirm the state, which saves the copy.
     first_index = min(view.index for view in views)
     judged = (_judged_index(each, is_served=is_served) for each in present.values())

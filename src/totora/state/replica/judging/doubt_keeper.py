@@ -8,7 +8,7 @@ docs/design/divergence.md#replays has the invariants.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol
+from typing import Final, Protocol
 
 from ....raft.core.messages import StateReport, StateView
 from ....raft.storage.checkpoints import JOINED
@@ -23,7 +23,10 @@ from ..evidence.reports import Reports
 from ..repairing.repair import Repair
 from ..repairing.verdict import better_members, doubt_of
 from ..saving.checkpoints import Checkpoints
-from .doubt import WHOLE_LOG, Outcome, weigh_doubt
+from .doubt import Outcome, weigh_doubt
+
+WHOLE_LOG: Final = 1
+"""The doubt of a state that ranks below all others. No command has this index, because a leader's own entry comes first."""
 
 
 class Stages(Protocol):
@@ -95,10 +98,25 @@ class DoubtKeeper:
         )
         return Explanation(text, Reason.NO_VOTE_IN_COMPARISONS) if self._audit.doubt_index else None
 
+    @property
+    def _replay(self) -> tuple[int, LogIndex] | None:
+        """The program and the first command of the doubted replay, or None if they do not determine the state.
+
+        They do if this one program has executed all doubted commands here, on an original state. Nodes with the same
+        value therefore have the same state. In any other case, only a comparison can show that.
+        """
+        program, served = self._context.program, self._audit.served_replay
+        if not self._audit.doubt_index:
+            # A node without a checkpoint may not know of the edit yet, so `index` could be 0.
+            return (program, self.unchecked_index) if self.unchecked_index > WHOLE_LOG else None
+        has_two_programs = served and self.unchecked_index and served[0] != program
+        return None if has_two_programs else served
+
     def serve(self, last_index: LogIndex, *, can_be_confirmed: bool) -> None:
         """Record the doubt about the replay up to this entry, because calls no longer wait for a confirmation."""
         if self.index:
             self._warn(last_index)
+            self._audit.served_replay = self._replay if can_be_confirmed else None
             self._audit.doubt_index = self.index if can_be_confirmed else 0
 
     # -- weighing it
@@ -164,13 +182,14 @@ class DoubtKeeper:
             self.rely_on(outcome.member, is_copy=False)
             self.end()
         elif outcome.kind == "best":
-            entry = ChecksumEntry(program=context.program, doubt_index=self.index)
+            replayed_by = self._replay[0] if self._replay else 0
+            entry = ChecksumEntry(program=context.program, doubt_index=self.index, replayed_by=replayed_by)
             note = entry.encode(max_entry_bytes(context))
             if raft.role_name == "leader" and raft.link_peers and note:
                 context.engine.keep_time(note)
                 self._logged_end = raft.current_term, raft.log.last_index
                 self.await_end()
-            else:  # No member can be late, or no leader can log the end.
+            else:  # This state is the single most original one, or no leader can log the end.
                 self._accept()
         elif audit.doubt_index:
             awaits_state = not self.is_weighing or better_members(self._reports.latest, audit.doubt_index)
@@ -179,6 +198,18 @@ class DoubtKeeper:
         if 0 < self.end_deadline_ns <= context.clock.now_ns() and not self._may_have_ended:
             self.end_deadline_ns = 0
             self._on_changed()
+        if self._checkpoints.index < self.unverified_index and self._has_other_bytes:
+            # No later replay could match the logged checksums of this state, so after a crash all nodes would refuse
+            # a further edit. Other states wait for their usual checkpoint, before which a rollback undoes the replay.
+            self._checkpoints.save_again()
+
+    @property
+    def _has_other_bytes(self) -> bool:
+        """Whether a member's custom snapshot had other bytes than this node's in a comparison since the replay."""
+        pairs = (
+            (own, self._reports.view_of(id, own.index)) for own in self.views for id in self._reports.latest
+        )
+        return any(other and other.snapshot_checksum != own.snapshot_checksum for own, other in pairs)
 
     # -- its end
 
@@ -193,12 +224,9 @@ class DoubtKeeper:
 
     def passed_end(self, index: LogIndex, entry: ChecksumEntry) -> None:
         """Apply the committed entry by which a leader has ended its doubt. A restart applies it again."""
-        accepted = entry.program, entry.doubt_index
-        # A node without a checkpoint may not know of the edit yet, so `doubt_index` could be 0.
-        own = self._context.program, self._audit.doubt_index or self.unchecked_index
-        # One program gives the same state from the same command on, but states of the lowest rank may have any past.
-        is_comparable = entry.doubt_index != WHOLE_LOG or self._logged_end == (self._local.time.term, index)
-        is_same = is_comparable and own == accepted
+        accepted = entry.replayed_by, entry.doubt_index
+        is_own = self._logged_end == (self._local.time.term, index) and self.index == entry.doubt_index
+        is_same = is_own or self._replay == accepted
         if is_same and not (self._stages.differs or self._repair.is_running):
             self._comparer.confirmed_index = self.settled_index = index
             self._accept()
@@ -211,10 +239,6 @@ class DoubtKeeper:
         if not self.unverified_index:
             self._warn(self._replay_end)
         self.end()
-        # Save at once, because the log has checksums of this state, but no member may have a checkpoint of it. After a
-        # crash, a further edit would be refused if its snapshots have other bytes.
-        self._checkpoints.save_again()
-        self._checkpoints.tick()
 
     def end(self) -> None:
         """Let the state count as original from now on."""
