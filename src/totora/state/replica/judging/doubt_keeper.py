@@ -109,8 +109,7 @@ class DoubtKeeper:
         if not self._audit.doubt_index:
             # A node without a checkpoint may not know of the edit yet, so `index` could be 0.
             return (program, self.unchecked_index) if self.unchecked_index > WHOLE_LOG else None
-        has_two_programs = served and self.unchecked_index and served[0] != program
-        return None if has_two_programs else served
+        return served if served and served[0] == program else None
 
     def serve(self, last_index: LogIndex, *, can_be_confirmed: bool) -> None:
         """Record the doubt about the replay up to this entry, because calls no longer wait for a confirmation."""
@@ -223,16 +222,25 @@ class DoubtKeeper:
             self._on_changed()
 
     def passed_end(self, index: LogIndex, entry: ChecksumEntry) -> None:
-        """Apply the committed entry by which a leader has ended its doubt. A restart applies it again."""
-        accepted = entry.replayed_by, entry.doubt_index
+        """Apply the committed entry by which a leader has ended its doubt. A restart applies it again.
+
+        The leader's replay now counts as original. So **a node leaves this entry without a doubt only if it is known to
+        have that replay.** Any other must compare or copy, even if its own state was original until now.
+        """
+        audit, accepted = self._audit, (entry.replayed_by, entry.doubt_index)
         is_own = self._logged_end == (self._local.time.term, index) and self.index == entry.doubt_index
-        is_same = is_own or self._replay == accepted
-        if is_same and not (self._stages.differs or self._repair.is_running):
+        if (is_own or self._replay == accepted) and not (self._stages.differs or self._repair.is_running):
             self._comparer.confirmed_index = self.settled_index = index
+            audit.served_replay = accepted
             self._accept()
-        elif self.unchecked_index > entry.doubt_index and self._audit.served_replay != accepted:
-            # The leader's replay now counts as original, and this state may lack it.
-            self.unchecked_index = WHOLE_LOG
+        elif audit.served_replay != accepted:
+            if self.unchecked_index > entry.doubt_index:
+                self.unchecked_index = WHOLE_LOG
+            # A mismatch leads to a copy anyway, and one that has brought the node back to this entry must be the last.
+            is_settled = self._stages.differs or index <= self._progress.former_index
+            if not (audit.doubt_index or self.unchecked_index or is_settled):
+                audit.doubt_index, audit.doubt_limit_index, audit.served_replay = WHOLE_LOG, 0, None
+                self.await_end()
 
     def _accept(self) -> None:
         """End the doubt without a confirmation."""
