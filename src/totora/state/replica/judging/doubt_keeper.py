@@ -76,6 +76,12 @@ class DoubtKeeper:
         """Until when calls wait for the entry that ends the doubt, or 0 if they do not."""
         self._logged_end = 0, 0
         """The term and the index of the last entry that this node has appended to end a doubt."""
+        self.missed_index: LogIndex = 0
+        """The last entry that has accepted a replay which this state may lack, or 0.
+
+        Earlier comparisons confirm nothing, because that entry may put the other member in doubt too.
+        """
+        self._missed_replay: tuple[int, LogIndex] | None = None
         self._relies_on: NodeId | None = None
         self._snapshot_source = audit.copied_from if checkpoints.newest is None else None
         """The leader whose snapshot is this node's state, until it has reported whether that state is in doubt."""
@@ -123,7 +129,8 @@ class DoubtKeeper:
     @property
     def _replay_end(self) -> LogIndex:
         """The first entry at which a comparison covers all that the node has replayed or restored."""
-        return max(self._progress.replayed_index, self._progress.restored_index + 1, self._audit.doubt_index)
+        executed_index = max(self._progress.replayed_index, self._progress.restored_index + 1)
+        return max(executed_index, self._audit.doubt_index, self.missed_index)
 
     @property
     def views(self) -> list[StateView]:
@@ -179,6 +186,8 @@ class DoubtKeeper:
         context, raft = self._context, self._context.raft
         if outcome.kind == "confirmed":
             self.rely_on(outcome.member, is_copy=False)
+            # A restart applies the missed entry again, and must know that this state has its replay after all.
+            audit.served_replay = self._missed_replay or audit.served_replay
             self.end()
         elif outcome.kind == "best":
             replayed_by = self._replay[0] if self._replay else 0
@@ -226,14 +235,17 @@ class DoubtKeeper:
 
         The leader's replay now counts as original. So **a node leaves this entry without a doubt only if it is known to
         have that replay.** Any other must compare or copy, even if its own state was original until now.
+        A later release without snapshots, or with its data on disk, could never end such a doubt, so it gets none.
         """
-        audit, accepted = self._audit, (entry.replayed_by, entry.doubt_index)
+        # A replay that no program determines is identified by this entry. No program has a negative fingerprint.
+        audit, accepted = self._audit, (entry.replayed_by or -index, entry.doubt_index)
         is_own = self._logged_end == (self._local.time.term, index) and self.index == entry.doubt_index
         if (is_own or self._replay == accepted) and not (self._stages.differs or self._repair.is_running):
             self._comparer.confirmed_index = self.settled_index = index
             audit.served_replay = accepted
             self._accept()
-        elif audit.served_replay != accepted:
+        elif audit.served_replay != accepted and self._local.is_in_memory and self._local.takes_snapshots:
+            self.missed_index, self._missed_replay = index, accepted
             if self.unchecked_index > entry.doubt_index:
                 self.unchecked_index = WHOLE_LOG
             # A mismatch leads to a copy anyway, and one that has brought the node back to this entry must be the last.
