@@ -269,6 +269,31 @@ def test_old_command_must_not_change_a_new_attribute(load):
         release_twice(load, up_to_class(machines()[key], "Views"), "Views", CASES[key]._replace(edit=edit))
 
 
+def test_attribute_that_replaces_a_default_of_the_class_is_not_new():
+    class First:
+        limit = 10
+
+        def apply(self, command: str) -> None: ...
+
+        def query(self, query: str) -> None: ...
+
+    class Second(First):
+        def __init__(self):
+            self.limit = 20
+
+    machine = First
+
+    def deploy():
+        nonlocal machine
+        with Cluster(3, machine=lambda: machine()).start() as cluster:  # noqa: PLW0108
+            cluster.apply("a")
+            machine = Second
+            cluster.restart(2).settle().check()
+
+    with pytest.raises(Divergence, match=r"differ at \.limit: "):
+        deploy()
+
+
 UNTAGGED = """
 from dataclasses import dataclass
 from typing import NamedTuple

@@ -180,6 +180,13 @@ def test_skipped_second_run_is_reported_and_its_advice_works(run, pytester, monk
     assert DIFFERS in printed(run(WRONG))
 
 
+def test_second_run_keeps_the_configured_selection(run, pytester, monkeypatch):
+    skipping = SLOW.format("items[0].add_marker(pytest.mark.skip)")
+    pytester.makeconftest(skipping.replace("option.slow", "option.markexpr"))
+    monkeypatch.setenv("PYTEST_ADDOPTS", "-m simulate")
+    assert DIFFERS in printed(run(WRONG))
+
+
 def test_second_run_without_its_test_fails(run, pytester):
     pytester.makeconftest(SLOW.format("items.clear()"))
     run(WRONG, "--slow").assert_outcomes(passed=1, failed=1)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import enum
 import math
 from collections.abc import Mapping, Sequence, Set
+from copy import copy
 from inspect import getattr_static
 from types import NoneType
 from typing import Any, Final, TypeAlias
@@ -49,6 +50,17 @@ class _Attributes(dict[str, Any]):
         if default is msgspec.NODEFAULT:
             raise KeyError(step)
         return plain(default)
+
+
+def completed(state: dict[str, Any], added: Mapping[str, Plain]) -> Plain:
+    """Return a result of `plain` with those of the added attributes that neither it nor its class has."""
+    state = copy(state)
+    for step, value in added.items():
+        try:
+            state[step]
+        except KeyError:
+            state[step] = value
+    return state
 
 
 def _class_with_defaults(value: object) -> type:

@@ -96,7 +96,7 @@ class SecondRuns:
         for each in junit:
             each.pytest_runtest_logreport(renamed)
 
-    def _difference(self, report: pytest.TestReport, environment: dict[str, str]) -> str | None:
+    def _difference(self, report: pytest.TestReport, environment: dict[str, str], *extra: str) -> str | None:
         """Run a test in a second pytest. Return how it fails or differs there, or None. A skip is reported here."""
         config, digests = self._config, getattr(report, _DIGESTS)
         hash_seed = "2" if environment.get("PYTHONHASHSEED") == "1" else "1"
@@ -111,7 +111,7 @@ class SecondRuns:
             options = *_inherited_options(config, Path(folder)), which, f"--simulate-digests={file}"
             try:
                 ended = subprocess.run(
-                    [sys.executable, "-m", "pytest", *options, report.nodeid],
+                    [sys.executable, "-m", "pytest", *options, *extra, report.nodeid],
                     cwd=config.rootpath,
                     env={**environment, "PYTHONHASHSEED": hash_seed},
                     stdin=subprocess.DEVNULL,
@@ -123,6 +123,10 @@ class SecondRuns:
                 )
             except subprocess.TimeoutExpired:
                 return f"the test passes here, but does not end within {HANG_S} s with PYTHONHASHSEED={hash_seed}"
+            # `addopts` may exclude a test that the user has asked for. Otherwise its -m and -k stay, because a
+            # `conftest.py` may skip the test without them.
+            if ended.returncode == pytest.ExitCode.NO_TESTS_COLLECTED and not extra:
+                return self._difference(report, environment, "-m", "", "-k", "")
             if ended.returncode != 0:
                 return (
                     f"the test passes here, but not in a process of its own with PYTHONHASHSEED={hash_seed} "
@@ -152,7 +156,6 @@ def _inherited_options(config: pytest.Config, folder: Path) -> list[str]:
     """
     options = [
         *("-q", "-p", "no:cacheprovider"),
-        *("-m", "", "-k", ""),  # `addopts` may exclude a test that the user has asked for.
         f"--basetemp={folder / 'tmp'}",
         f"--rootdir={config.rootpath}",
         f"--import-mode={config.getoption('importmode')}",
