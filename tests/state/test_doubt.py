@@ -68,8 +68,9 @@ new-command | same doubt-15 | absent | best
 new-command | same doubt-15 | silent | wait
 new-command | same doubt-15 | other gone | wait
 follows-2 | doubt-10 | doubt-5 | wait
-follows-2 | doubt-5 | doubt-10 | wait
-follows-2 | doubt-5 | doubt-5 | best
+follows-2 | doubt-5 | doubt-10 | serve
+follows-2 | doubt-5 | doubt-5 | serve
+follows-2 | doubt-5 | absent | wait
 follows-2 | other doubt-11 | same doubt-15 | wait
 - | same doubt-15 | absent | wait
 """

@@ -21,9 +21,10 @@ class Outcome(NamedTuple):
     confirmed: the doubt ends, because `member` has the same state and no doubt.
     best: the doubt ends without a confirmation, because no more original state can appear.
     copy: the node takes a more original state.
+    serve: the doubt lasts, but calls need not wait, because no more original state can appear.
     """
 
-    kind: Literal["confirmed", "best", "copy", "wait"]
+    kind: Literal["confirmed", "best", "copy", "serve", "wait"]
     member: NodeId | None = None
 
 
@@ -47,17 +48,20 @@ def weigh_doubt(
     has_new_command: the node has executed a command for the first time.
     """
     usable = {id: each for id, each in reports.items() if not each.is_quarantined}
-    # A follower leaves the decision to its leader, because that may reach an original that the follower does not.
-    follows = any(id == leader and not each.diverged for id, each in usable.items())
+    # A follower leaves the decision to its leader, because that may reach an original that the follower does not, and
+    # because only the log makes all members choose the same of several states.
+    followed = next((each for id, each in usable.items() if id == leader and not each.diverged), None)
+    follows = followed is not None
     has_moved_on = is_served and has_new_command and not follows
     # An absent or lagging member may have the original state. After a new command that no longer matters, because that
     # member can only replay what this state has acknowledged.
     knows_all = not lacks_member and all(each.applied_index >= index for each in usable.values())
     may_end = reports.keys() >= set(connected) and (knows_all or has_moved_on)
     if not (better := better_members(usable, index)):
-        # Equally original states may differ, if different programs have replayed them. Only the leader chooses one.
-        is_tied = any(doubt_of(each) == index for each in usable.values())
-        return Outcome("best" if may_end and not (follows and is_tied) else "wait")
+        # A follower that outranks its leader must serve first, because only then can the leader copy its state.
+        if may_end and followed is not None and doubt_of(followed) < index:
+            return Outcome("serve")
+        return Outcome("best" if may_end and not follows else "wait")
 
     present = {id: each for id, each in better.items() if id in connected}
     sources = sorted(most_original({id: each for id, each in present.items() if each.is_trusted}))

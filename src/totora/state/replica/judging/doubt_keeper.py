@@ -197,7 +197,7 @@ class DoubtKeeper:
                 context.engine.keep_time(note)
                 self._logged_end = raft.current_term, raft.log.last_index
                 self.await_end()
-            else:  # This state is the single most original one, or no leader can log the end.
+            else:  # There is no other member, or no leader can log the end.
                 self._accept()
         elif audit.doubt_index:
             awaits_state = not self.is_weighing or better_members(self._reports.latest, audit.doubt_index)
@@ -242,7 +242,7 @@ class DoubtKeeper:
         is_own = self._logged_end == (self._local.time.term, index) and self.index == entry.doubt_index
         if (is_own or self._replay == accepted) and not (self._stages.differs or self._repair.is_running):
             self._comparer.confirmed_index = self.settled_index = index
-            audit.served_replay = accepted
+            audit.served_replay, self._missed_replay = accepted, None
             self._accept()
         elif audit.served_replay != accepted and self._local.is_in_memory and self._local.takes_snapshots:
             self.missed_index, self._missed_replay = index, accepted
