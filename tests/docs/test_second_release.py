@@ -281,6 +281,7 @@ def test_attribute_that_replaces_a_default_of_the_class_is_not_new():
         def __init__(self):
             self.limit = 20
 
+    Second.__qualname__ = First.__qualname__  # They are two releases of one class.
     machine = First
 
     def deploy():
