@@ -189,7 +189,7 @@ def test_unit_gives_a_node_up_only_for_a_wrong_configuration(name):
 def test_manual_gives_the_service_no_file_that_root_executes():
     """`make test-hosts` checks what the scripts install."""
     pages = "".join(page.read_text() for page in (ROOT / "docs").rglob("*.md"))
-    assert re.findall(r"ch(?:own|mod) (?:-R )?\S+ /(?:etc/totora|opt|srv|usr)", pages) == []
+    assert re.findall(r"ch(?:own|mod) (?:-R )?(?!root:)\S+ /(?:etc/totora|opt|srv|usr)", pages) == []
 
 
 @pytest.mark.ci
