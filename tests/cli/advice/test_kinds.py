@@ -9,7 +9,7 @@ import pytest
 from support.ports import free_addresses
 from support.source import SOURCE
 from support.waiting import eventually_in_thread
-from tests.cli.advice.test_remedies import texts_in
+from tests.cli.advice.texts import texts_in
 from tests.cli.in_process import invoke
 from tests.machinery.pages import ROOT
 from tests.machinery.sources import OneNode, loader
