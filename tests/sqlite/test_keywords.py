@@ -1,5 +1,6 @@
 """Wherever `sqlite3` accepts a keyword as a name, each entrance gives the same result."""
 
+import asyncio
 import json
 import sqlite3
 from contextlib import closing
@@ -15,7 +16,7 @@ from tests.sqlite.connections.local.hosts import running_host
 from tests.sqlite.connections.play import play
 from tests.sqlite.existing import execute, export, machine_of, restore, schema_of, select, totora
 from tests.sqlite.machines import machine_with, run, run_all
-from totora import Node, command
+from totora import Client, CommandFailed, Node, SqliteMachine, command
 from totora.sim.sqlite_connections import read
 from totora.sqlite import SqlDatabase
 from totora.sqlite.db.python_functions import Declaration
@@ -209,6 +210,30 @@ def test_apply_catches_exactly_the_errors_of_earlier_releases(start):
             assert (caught.value.args, vars(caught.value)) == ((expected,), {}), text
 
     run_all(start(), apply)
+
+
+class OfStatements(SqliteMachine):
+    def apply(self, statement: str) -> None:
+        self.db.execute(statement)
+
+    def query(self, _: None) -> None:
+        return None
+
+
+def test_advice_of_apply_reaches_a_node_and_a_client(tmp_path):
+    nodes = free_addresses(1)
+
+    async def scenario():
+        async with (
+            Node(1, nodes, machine=OfStatements(), data_dir=tmp_path, settings=QUICK) as node,
+            Client(nodes, machine=OfStatements, settings=QUICK) as client,
+        ):
+            for caller in node, client:
+                with pytest.raises(CommandFailed) as caught:
+                    await caller.apply("CREATE TABLE t (rollback)", timeout_s=HANG_S)
+                assert "in double quotes" in caught.value.error.__notes__[0]
+
+    asyncio.run(scenario())
 
 
 def test_tables_and_migrations(start):

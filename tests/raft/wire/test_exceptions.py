@@ -94,6 +94,14 @@ def test_unknown_class_imports_nothing(kind, tmp_path, monkeypatch):
     assert "unloaded" not in sys.modules
 
 
+@pytest.mark.parametrize("kind", ["builtins:KeyError", "unloaded:E"])
+def test_notes_arrive_even_if_the_class_is_unknown(kind):
+    error = KeyError(1)
+    assert not hasattr(sent(error, kind=kind), "__notes__")
+    error.add_note("Use quotes.")
+    assert sent(error, kind=kind).__notes__ == ["Use quotes."]
+
+
 def test_stored_result_keeps_remote_line():
     with pytest.raises(ValueError, match="invalid") as raised:
         int("a")

@@ -271,11 +271,15 @@ def _file_of(frame: FrameType) -> str:
 
 
 def decode_exception(raised: Raised, packages: frozenset[str]) -> Exception:
-    """Recreate an exception, or return a RemoteError with its text.
+    """Recreate an exception, or return a RemoteError with its text and notes.
 
     packages: the packages whose exceptions and records may be created, besides those of Python and totora.
     """
     error: Exception = RemoteError(raised.text)
+    # Notes may have advice, which is useful without the class too. Most exceptions have none.
+    with suppress(Exception):
+        for note in msgspec.msgpack.decode(raised.fields or b"")["__notes__"]:
+            error.add_note(note)
     packages |= _KNOWN_PACKAGES
     kind = _class_of(raised.kind, packages, Exception)
     # An exception without encoded attributes can only be created by calling its constructor, which `ANY_EXCEPTION` does
