@@ -44,6 +44,10 @@ class Pace:
         self._timeout_ns = self._fastest_ns = timeout_ns
         self.until_ns = self._measured_ns = 0
         self.window_bytes = WINDOW_BYTES_MIN
+        self._slow_since_ns = FAR_NS
+        """The time since which every commit has been too slow, or `FAR_NS` if the last one was not."""
+        self._restarted_ns = 0
+        """The time at which slow commits last caused a `reset`."""
 
     def reset(self, now: int = FAR_NS) -> None:
         """Begin again with the smallest window, unless the present one is still justified at this time."""
@@ -57,11 +61,20 @@ class Pace:
     def committed(self, sent_ns: int, in_flight_bytes: int) -> None:
         """Record the commit of a proposal, and adapt the window. It was first sent at this time, with this much in flight."""
         self.answered()
+        if sent_ns < self._restarted_ns:
+            return  # This proposal may have waited in the queue of a larger window, which is no part of the distance.
         now = self._now_ns()
         latency_ns = max(1, now - sent_ns)
         self._fastest_ns = min(self._fastest_ns, latency_ns)
         # The distance takes its part of the timeout with any window. Queues may take a third of the rest.
         target_ns = self._fastest_ns + (self._timeout_ns - self._fastest_ns) // 3
+        if latency_ns > target_ns and sent_ns >= self._slow_since_ns:
+            # A smaller window has not helped, so the distance may have grown, as with another follower or a slower
+            # disk. Only a proposal without a queue can measure that. Otherwise the window would stay small for ever.
+            self.reset()
+            self._restarted_ns, self._slow_since_ns = now, FAR_NS
+            return
+        self._slow_since_ns = min(self._slow_since_ns, now) if latency_ns > target_ns else FAR_NS
         fitting_bytes = min(
             in_flight_bytes * target_ns // latency_ns, GROWTH_MAX * in_flight_bytes, WINDOW_BYTES_MAX
         )

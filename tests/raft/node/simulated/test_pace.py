@@ -76,6 +76,31 @@ def test_outdated_window_is_not_used(meanwhile):
     run(scenario, "tcp", segment_bytes=1 << 20)
 
 
+@pytest.mark.parametrize(("size_bytes", "count"), [(1_000, 20), (44_000, 1)])
+@pytest.mark.parametrize("at", [0, 1], ids=["leader", "follower"])
+@pytest.mark.parametrize(("cause", "share"), [("distance", 0.4), ("distance", 0.6), ("disks", 0.48)])
+def test_steady_sender_catches_up_after_commits_have_become_slower(cause, at, size_bytes, count, share):
+    """Each commit then takes this share of the timeout with any window, so a smaller one cannot help."""
+
+    async def scenario(world):
+        hosts = await started(world)
+        writer, writes = Writer(world, paced(hosts[at]), size_bytes), []
+        for tick in range(200):
+            if tick == 20 and cause == "distance":
+                impair(world, delay_ns=(int(share * S / (4 if at else 2)),) * 2)
+            elif tick == 20:
+                for host in hosts:
+                    host.writer.delay_ns = (
+                        int(share * S / 2),
+                    ) * 2  # An entry waits for the former write too.
+            writes.append(world.task(writer.write(count)))
+            await world.sleep(0.1)
+        await asyncio.gather(*writes)
+        assert max(writer.seconds[-20:]) < 1
+
+    run(scenario, "tcp", request_timeout_s=1, segment_bytes=1 << 24)
+
+
 def test_conditions_that_each_need_a_round_trip_are_all_answered():
     async def scenario(world):
         impair(world, **NETWORKS["distant"])
