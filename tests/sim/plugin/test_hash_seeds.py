@@ -116,6 +116,27 @@ def test_second_run_repeats_no_effect_of_an_option(pytester):
     assert "of the first run" in (pytester.path / "log").read_text()
 
 
+ONLY_FIRST = """
+def test_unrelated(pytestconfig):
+    assert not pytestconfig.getoption("simulate_digests")
+
+@pytest.mark.xdist_group("database")
+@pytest.mark.simulate(seeds=1, size=1)
+def test_other(cluster):
+    cluster.propose("b")
+"""
+
+
+@pytest.mark.parametrize(
+    "configured",
+    ["--ff", "--strict-config\ncache_dir = cache", ".", "test_it.py", "-n1 --dist loadgroup"],
+    ids=["failed_first", "cache", "folder", "file", "groups"],
+)
+def test_correct_tests_pass_with_configured_options(run, pytester, configured):
+    pytester.makeini(f"[pytest]\naddopts = {configured}")
+    run(CORRECT + ONLY_FIRST).assert_outcomes(passed=3)
+
+
 BLOCKS = """
 import pytest
 

@@ -53,6 +53,12 @@ class SecondRuns:
         self._waiting: list[pytest.TestReport] = []
         self._notes: list[str] = []
 
+    def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
+        """Let a second pytest run only the test in its last argument, even if `addopts` names a whole folder."""
+        if self._config.getoption("simulate_digests"):
+            # pytest-xdist may have appended a group to the name. Then the choice of pytest stays.
+            items[:] = [item for item in items if item.nodeid == self._config.args[-1]] or items
+
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if report.passed and hasattr(report, _DIGESTS):
             self._waiting.append(copy(report))
@@ -155,7 +161,7 @@ def _inherited_options(config: pytest.Config, folder: Path) -> list[str]:
     folder: where it may write. It would empty a configured temporary directory, and remove earlier runs from the default.
     """
     options = [
-        *("-q", "-p", "no:cacheprovider"),
+        "-q",
         f"--basetemp={folder / 'tmp'}",
         f"--rootdir={config.rootpath}",
         f"--import-mode={config.getoption('importmode')}",
@@ -169,5 +175,10 @@ def _inherited_options(config: pytest.Config, folder: Path) -> list[str]:
         options += ["-o", override]
     for warning in config.getoption("pythonwarnings") or ():
         options += ["-W", warning]
-    of_plugins = {"logging": f"--log-file={folder / 'log'}", "pytest_cov": "--no-cov", "xdist": "-n0"}
+    of_plugins = {
+        "cacheprovider": f"--override-ini=cache_dir={folder / 'cache'}",
+        "logging": f"--log-file={folder / 'log'}",
+        "pytest_cov": "--no-cov",
+        "xdist": "-n0",
+    }
     return options + [each for name, each in of_plugins.items() if config.pluginmanager.has_plugin(name)]
