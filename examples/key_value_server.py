@@ -43,7 +43,9 @@ class Pairs(SqliteMachine):
     def apply(self, command: Put | Delete) -> bool:
         """Returns whether a row has changed."""
         if isinstance(command, Put):
-            cursor = self.db.execute("REPLACE INTO pairs VALUES (?, ?)", (command.key, command.value))
+            # With the names of the columns, this still works after a migration has added one.
+            put = "REPLACE INTO pairs (key, value) VALUES (?, ?)"
+            cursor = self.db.execute(put, (command.key, command.value))
         else:
             cursor = self.db.execute("DELETE FROM pairs WHERE key = ?", (command.key,))
         return cursor.rowcount > 0

@@ -204,9 +204,12 @@ class Deployment:
         self.release = release
         for id in self.cluster.ids:
             self.cluster.restart(id).settle()
-            self.writes += 1
-            self.evaluate(self.case.write)
-            assert self.evaluate(self.case.has_writes)
+            self.write()
+
+    def write(self):
+        self.writes += 1
+        self.evaluate(self.case.write)
+        assert self.evaluate(self.case.has_writes)
 
     async def finalize(self):
         world = self.cluster.world
@@ -232,7 +235,8 @@ def release_twice(load, source, name, case, *, takes_snapshots=False):
                     site.evaluate(call)
         cluster.call(lambda _: site.finalize())
         cluster.settle()
-        assert site.evaluate(case.has_writes)
+        # The migrations have run now, and the old command must still work.
+        site.write()
         for call in case.new:
             site.evaluate(call)
         if takes_snapshots:
@@ -379,6 +383,19 @@ def test_queries_work_between_the_releases(load, tmp_path):
             if own is second:
                 with pytest.raises(InvalidRequest):
                     client.wait(client.query, own.Price("pear"))
+
+
+def test_former_release_ignores_a_new_field_of_a_query(load, tmp_path):
+    """This is why "Versions" asks for a new query instead."""
+    source, site = machines()["state-machines:Stock"], OneNode(tmp_path)
+    first = load(source)
+    second = load(replaced(source, r"class Count.*\n.*\n", r"\g<0>    per_box: int = 1\n"))
+    with (
+        site.node(machine=first.Stock()) as node,
+        Client(site.nodes, machine=second.Stock, settings=SETTINGS) as client,
+    ):
+        node.wait(node.apply, first.Add("pear"))
+        assert client.wait(client.query, second.Count("pear", per_box=6)) == 1
 
 
 WRITE_ONCE = """
