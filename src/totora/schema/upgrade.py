@@ -199,9 +199,13 @@ class Upgrade:
             return
         is_object = owner not in self._now.objects
         what = f"the object {owner!r}" if is_object else name
-        if owner and not self._now.objects and _has_methods(self._now):
+        if _has_methods(self._now) and not _has_methods(self._former):
+            yield Conflict("another kind of program wrote them: start that one, or use a new data directory")
+        elif owner and not self._now.objects and _has_methods(self._now):
             mark = f"@command(removed={removed or self.next_version})"
-            yield Conflict(f"{name} was removed: keep it under that name; to refuse its calls, write {mark}")
+            yield Conflict(
+                f"{name} was removed: keep its name and that of its class; to refuse its calls, write {mark}"
+            )
         elif not self._now.objects or not owner:
             change = f"{name} was removed" if name else "the entry type had no tag, and now has one"
             yield Conflict(f"{change}: {command_remedy(self._now, self.next_version)}")

@@ -123,6 +123,24 @@ def test_added_tag_is_refused_with_the_way_forward(site, kind, types):
     assert "# Commands without a tag\n" in (ROOT / "docs/guide/state-machines.md").read_text(encoding="utf-8")
 
 
+@pytest.mark.parametrize("kind", ["log", "memory", "sqlite"])
+@pytest.mark.parametrize("has_tag", [False, True])
+def test_methods_cannot_replace_another_kind_of_program(site, kind, has_tag):
+    first = source_of(kind, ADD) if has_tag else with_types(kind, "Entry = str")
+    site.start(first)
+    site.refuses("methods", source_of("methods", ADD), "another kind of program")
+    site.start(first)
+
+
+def test_renamed_sqlite_class_gets_its_name_back(site):
+    first = source_of("methods", ADD)
+    site.start(first)
+    site.refuses(
+        "methods", first.replace("Machine(S", "Renamed(S") + "Machine = Renamed", "that of its class"
+    )
+    site.start(first)
+
+
 def test_removed_sqlite_method_returns_under_another_name(site):
     removed = ("Take", "a: int", "removed=2")
     site.start(source_of("methods", ADD, TAKE))

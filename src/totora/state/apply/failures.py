@@ -29,7 +29,8 @@ class Failures:
         advice, place = f"{remedy.text}, and start it again", f"in entry {index} ({name})"
         # A `SqliteMachine` with methods refuses `skip_entries`, because later records rely on each entry.
         if remedy.may_be_of_command and not self._local.signature.has_methods:
-            advice += f". If this command stops every node, start all with Settings(skip_entries=({index},))"
+            skipping = f"--skip-entry {index}, or Settings(skip_entries=({index},))"
+            advice += f". If this command stops every node, start all with {skipping}"
             place += "; if it stops every node, see Settings.skip_entries"
         cause = type(error).__name__
         self._around.log("error", "local_failure", index=index, command=name, cause=cause, remedy=advice)
