@@ -47,7 +47,7 @@ class Pace:
         self._slow_since_ns = FAR_NS
         """The time since which every commit has been too slow, or `FAR_NS` if the last one was not."""
         self._restarted_ns = 0
-        """The time at which slow commits last caused a `reset`."""
+        """The time at which slow commits last caused a new measurement of the distance."""
 
     def reset(self, now: int = FAR_NS) -> None:
         """Begin again with the smallest window, unless the present one is still justified at this time."""
@@ -61,18 +61,24 @@ class Pace:
     def committed(self, sent_ns: int, in_flight_bytes: int) -> None:
         """Record the commit of a proposal, and adapt the window. It was first sent at this time, with this much in flight."""
         self.answered()
-        if sent_ns < self._restarted_ns:
-            return  # This proposal may have waited in the queue of a larger window, which is no part of the distance.
         now = self._now_ns()
+        if sent_ns < self._restarted_ns:
+            # This proposal may have waited in the queue of a larger window, so it does not show the distance.
+            self._measured_ns = (
+                now  # Otherwise the end of that queue would look like a pause, and cause a `reset`.
+            )
+            return
         latency_ns = max(1, now - sent_ns)
         self._fastest_ns = min(self._fastest_ns, latency_ns)
         # The distance takes its part of the timeout with any window. Queues may take a third of the rest.
         target_ns = self._fastest_ns + (self._timeout_ns - self._fastest_ns) // 3
         if latency_ns > target_ns and sent_ns >= self._slow_since_ns:
             # A smaller window has not helped, so the distance may have grown, as with another follower or a slower
-            # disk. Only a proposal without a queue can measure that. Otherwise the window would stay small for ever.
-            self.reset()
-            self._restarted_ns, self._slow_since_ns = now, FAR_NS
+            # disk. Measure it again with the smallest window, or the window would stay small for ever. The queues of
+            # other senders look like distance too, so it may grow only to half of the timeout.
+            self.window_bytes = WINDOW_BYTES_MIN
+            self._fastest_ns = max(self._fastest_ns, self._timeout_ns // 2)
+            self._restarted_ns, self._measured_ns, self._slow_since_ns = now, now, FAR_NS
             return
         self._slow_since_ns = min(self._slow_since_ns, now) if latency_ns > target_ns else FAR_NS
         fitting_bytes = min(

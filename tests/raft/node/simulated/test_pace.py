@@ -58,6 +58,19 @@ def test_producers_share_the_slowest_links(producers, bytes_per_s):
     run(scenario, "tcp")
 
 
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("bytes_per_s", "size_bytes", "timeout_s"), [(30_000, 4_000, 5), (150_000, 8_000, 1)]
+)
+def test_producers_do_not_take_each_others_queues_for_the_distance(bytes_per_s, size_bytes, timeout_s):
+    async def scenario(world):
+        hosts = await started(world)
+        impair(world, bytes_per_s=bytes_per_s)
+        await asyncio.gather(*(Writer(world, paced(host), size_bytes).write(400) for host in hosts))
+
+    run(scenario, "tcp", request_timeout_s=timeout_s, segment_bytes=1 << 24)
+
+
 @pytest.mark.parametrize("meanwhile", ["pause", "small writes", "other leader"])
 def test_outdated_window_is_not_used(meanwhile):
     async def scenario(world):
