@@ -73,9 +73,10 @@ class Pace:
         # The distance takes its part of the timeout with any window. Queues may take a third of the rest.
         target_ns = self._fastest_ns + (self._timeout_ns - self._fastest_ns) // 3
         if latency_ns > target_ns and sent_ns >= self._slow_since_ns:
-            # A smaller window has not helped, so the distance may have grown, as with another follower or a slower
-            # disk. Measure it again with the smallest window, or the window would stay small for ever. The queues of
-            # other senders look like distance too, so it may grow only to half of the timeout.
+            # Commits are still slow with a smaller window, so the distance may have grown, as with another follower or
+            # a slower disk. Measure it again with the smallest window, or the window would stay small for ever. On a
+            # full link, that costs some throughput. The queues of other senders look like distance too, so it may grow
+            # only to half of the timeout.
             self.window_bytes = WINDOW_BYTES_MIN
             self._fastest_ns = max(self._fastest_ns, self._timeout_ns // 2)
             self._restarted_ns, self._measured_ns, self._slow_since_ns = now, now, FAR_NS

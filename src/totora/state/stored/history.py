@@ -50,7 +50,6 @@ class History:
     is_inherited: whether the data includes commands that were executed again at an earlier start or on another node,
         possibly by another program.
     is_empty: the node has started without usable data, or has lost it since.
-    former_index: the flag before `rank_below` first lowered it, or 0 if it has not. It decides between equal flags.
     """
 
     def __init__(
@@ -64,13 +63,11 @@ class History:
         self.is_inherited = 0 < record.replayed_index <= passed_index
         self.unconfirmed_index: LogIndex = 0
         self.held_index: LogIndex = 0
-        self.former_index: LogIndex = 0
         self.contradiction: Contradiction | None = None
         if self.is_inherited:
             self.unconfirmed_index = record.replayed_index
             self.held_index = 0 if record.may_serve else record.replayed_index
             self.contradiction = record.contradiction
-            self.former_index = record.former_index
         self._confirmed_index = record.confirmed_index
         self._has_other_program = record.program != program
 
@@ -128,7 +125,6 @@ class History:
             may_serve=not (self.held_index or unchecked_index),
             contradiction=self.contradiction,
             confirmed_index=self._confirmed_index,
-            former_index=self.former_index,
         )
 
     def add_unchecked(self, commands: range) -> None:
@@ -174,19 +170,6 @@ class History:
             self.mark_unconfirmed(replayed_index)
             self.is_inherited = True
 
-    def rank_below(self, flagged_index: LogIndex, last_index: LogIndex) -> None:
-        """Move the flag just before that of the data which has acknowledged commands that were replayed here.
-
-        That data had another program, and only it has their effects. But this replay may have begun later, and would
-        then count as more original. The flag goes no lower, because it must still outrank a much longer replay.
-
-        flagged_index: the flag of that data, or 0 if it had none.
-        last_index: the checksum entry that says so.
-        """
-        if 0 < flagged_index <= self.replayed_index:
-            self.former_index = self.former_index or self.replayed_index
-            self.inherit(max(1, flagged_index - 1), last_index)
-
     def forget(self) -> None:
         """Forget which commands were in doubt or confirmed, because the data was replaced. `inherit` must follow."""
         self.confirm(0)
@@ -198,6 +181,6 @@ class History:
         """
         self._confirmed_index = last_index
         self._unchecked.clear()
-        self.unconfirmed_index = self.held_index = self.former_index = 0
+        self.unconfirmed_index = self.held_index = 0
         self.contradiction = None
         self.is_inherited = False

@@ -91,7 +91,7 @@ def test_outdated_window_is_not_used(meanwhile):
 
 @pytest.mark.parametrize(("size_bytes", "count"), [(1_000, 20), (44_000, 1)])
 @pytest.mark.parametrize("at", [0, 1], ids=["leader", "follower"])
-@pytest.mark.parametrize(("cause", "share"), [("distance", 0.4), ("distance", 0.6), ("disks", 0.48)])
+@pytest.mark.parametrize(("cause", "share"), [("distance", 0.36), ("distance", 0.6), ("disks", 0.48)])
 def test_steady_sender_catches_up_after_commits_have_become_slower(cause, at, size_bytes, count, share):
     """Each commit then takes this share of the timeout with any window, so a smaller one cannot help."""
 
