@@ -50,6 +50,8 @@ class History:
     is_inherited: whether the data includes commands that were executed again at an earlier start or on another node,
         possibly by another program.
     is_empty: the node has started without usable data, or has lost it since.
+    missed_index: the first replayed command that flagged data has acknowledged with another program, or 0.
+    missed_flag: the flag that this data had then.
     """
 
     def __init__(
@@ -68,6 +70,9 @@ class History:
             self.unconfirmed_index = record.replayed_index
             self.held_index = 0 if record.may_serve else record.replayed_index
             self.contradiction = record.contradiction
+        # A power cut may have undone the replay of that command.
+        self.missed_index = record.missed_index if record.missed_index <= passed_index else 0
+        self.missed_flag = record.missed_flag
         self._confirmed_index = record.confirmed_index
         self._has_other_program = record.program != program
 
@@ -125,6 +130,8 @@ class History:
             may_serve=not (self.held_index or unchecked_index),
             contradiction=self.contradiction,
             confirmed_index=self._confirmed_index,
+            missed_index=self.missed_index,
+            missed_flag=self.missed_flag,
         )
 
     def add_unchecked(self, commands: range) -> None:
@@ -181,6 +188,6 @@ class History:
         """
         self._confirmed_index = last_index
         self._unchecked.clear()
-        self.unconfirmed_index = self.held_index = 0
+        self.unconfirmed_index = self.held_index = self.missed_index = 0
         self.contradiction = None
         self.is_inherited = False
