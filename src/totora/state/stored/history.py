@@ -24,7 +24,7 @@ from collections import deque
 from typing import Final
 
 from ...raft.storage.audit import Contradiction, HistoryRecord
-from ...types import LogIndex
+from ...types import NUMBER_MAX, LogIndex
 
 RANGES_MAX: Final = 1_024
 """The most ranges of re-executed commands that are tracked separately until their results are compared.
@@ -177,9 +177,15 @@ class History:
             self.mark_unconfirmed(replayed_index)
             self.is_inherited = True
 
-    def forget(self) -> None:
-        """Forget which commands were in doubt or confirmed, because the data was replaced. `inherit` must follow."""
+    def forget(self, replayed_index: LogIndex) -> None:
+        """Forget which commands were in doubt or confirmed, because the data was replaced. `inherit` must follow.
+
+        replayed_index: the flag of the new data, or 0.
+        """
         self.confirm(0)
+        # A copy does not say what its source has missed. So it may have missed each command from its flag on, and no
+        # member is known to have their effects.
+        self.missed_index, self.missed_flag = replayed_index, NUMBER_MAX
 
     def confirm(self, last_index: LogIndex) -> None:
         """Trust all the data, because there is evidence that each command has had its acknowledged effect.
