@@ -50,7 +50,8 @@ class History:
     is_inherited: whether the data includes commands that were executed again at an earlier start or on another node,
         possibly by another program.
     is_empty: the node has started without usable data, or has lost it since.
-    missed_index: the first replayed command that flagged data has acknowledged with another program, or 0.
+    missed_index: the first replayed command that flagged data has acknowledged with another program, or 0. A
+        command counts too if that cannot be ruled out (`hold`, `forget`).
     missed_flag: the flag that this data had then.
     """
 
@@ -166,6 +167,9 @@ class History:
         This does nothing if the program has not changed since, because such a program must always be able to restart.
         """
         if not self.is_own(index):
+            # A second replay leaves the flag as it is, but must lose to a member with the same flag that needed none.
+            if self.is_inherited and 0 < self.unconfirmed_index < index and not self.missed_index:
+                self.missed_index, self.missed_flag = index, self.unconfirmed_index
             self.held_index = _earliest(self.held_index, index)
 
     def inherit(self, replayed_index: LogIndex, last_index: LogIndex) -> None:
