@@ -51,7 +51,7 @@ class History:
         possibly by another program.
     is_empty: the node has started without usable data, or has lost it since.
     missed_index: the first replayed command that flagged data has acknowledged with another program, or 0. A
-        command counts too if that cannot be ruled out (`hold`, `forget`).
+        command counts too if that cannot be ruled out (`disclaim_effects`).
     missed_flag: the flag that this data had then.
     """
 
@@ -167,9 +167,8 @@ class History:
         This does nothing if the program has not changed since, because such a program must always be able to restart.
         """
         if not self.is_own(index):
-            # A second replay leaves the flag as it is, but must lose to a member with the same flag that needed none.
-            if self.is_inherited and 0 < self.unconfirmed_index < index and not self.missed_index:
-                self.missed_index, self.missed_flag = index, self.unconfirmed_index
+            if self.is_inherited:  # The flag does not show this second replay.
+                self.disclaim_effects(self.unconfirmed_index)
             self.held_index = _earliest(self.held_index, index)
 
     def inherit(self, replayed_index: LogIndex, last_index: LogIndex) -> None:
@@ -187,9 +186,15 @@ class History:
         replayed_index: the flag of the new data, or 0.
         """
         self.confirm(0)
-        # A copy does not say what its source has missed. So it may have missed each command from its flag on, and no
-        # member is known to have their effects.
-        self.missed_index, self.missed_flag = replayed_index, NUMBER_MAX
+        self.disclaim_effects(replayed_index)  # A copy does not say what its source has missed.
+
+    def disclaim_effects(self, index: LogIndex) -> None:
+        """Note that the data may have missed any command from `index` on, although no member is known to have them.
+
+        This node then neither ignores a member nor gives way to one, so only its flag ranks it.
+        """
+        if not self.missed_index:
+            self.missed_index, self.missed_flag = index, NUMBER_MAX
 
     def confirm(self, last_index: LogIndex) -> None:
         """Trust all the data, because there is evidence that each command has had its acknowledged effect.
