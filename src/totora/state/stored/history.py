@@ -191,9 +191,10 @@ class History:
     def disclaim_effects(self, index: LogIndex) -> None:
         """Note that the data may have missed any command from `index` on, although no member is known to have them.
 
-        This node then neither ignores a member nor gives way to one, so only its flag ranks it.
+        This node then neither ignores a member nor gives way to one, so only its flag ranks it. Data without
+        a flag passes 0, which changes nothing.
         """
-        if not self.missed_index:
+        if index and not self.missed_index:
             self.missed_index, self.missed_flag = index, NUMBER_MAX
 
     def confirm(self, last_index: LogIndex) -> None:
