@@ -81,8 +81,8 @@ def _cause(error: BaseException) -> str:
 def _unanswered(error: Exception | None) -> DialFailed:
     cause = "" if error is None else f" ({_cause(error)})"
     return DialFailed(
-        f"does not answer over the connection{cause}: check that its program is running and responds, admits the "
-        "connection, and passes it to `serve`"
+        f"does not answer over the connection{cause}: its program must be running and responsive, admit the "
+        "connection, and pass it to `serve`"
     )
 
 
