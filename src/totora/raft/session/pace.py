@@ -63,10 +63,9 @@ class Pace:
         self.answered()
         now = self._now_ns()
         if sent_ns < self._restarted_ns:
-            # This proposal may have waited in the queue of a larger window, so it does not show the distance.
-            self._measured_ns = (
-                now  # Otherwise the end of that queue would look like a pause, and cause a `reset`.
-            )
+            # This proposal may have waited in the queue of a larger window, so it does not show the distance. It still
+            # counts as a measurement, or the end of that queue would look like a pause, and cause a `reset`.
+            self._measured_ns = now
             return
         latency_ns = max(1, now - sent_ns)
         self._fastest_ns = min(self._fastest_ns, latency_ns)
