@@ -58,6 +58,25 @@ def test_second_runs_come_last_and_their_failure_is_reported_everywhere(run, pyt
     assert f'{NAME}"' in (pytester.path / ".pytest_cache/v/cache/lastfailed").read_text()
 
 
+AT_TEARDOWN = """
+outcomes = []
+
+def pytest_runtest_logreport(report):
+    outcomes.append(report.outcome)
+    if report.when == "teardown":
+        with open("results", "a") as results:
+            print(*outcomes, file=results)
+        outcomes.clear()
+"""
+
+
+def test_failure_reaches_a_plugin_that_waits_for_the_teardown(run, pytester):
+    """pytest-html is such a plugin."""
+    pytester.makeconftest(AT_TEARDOWN)
+    run(WRONG).assert_outcomes(passed=1, failed=1)
+    assert (pytester.path / "results").read_text().splitlines()[-1] == "passed failed passed"
+
+
 def test_first_failure_ends_the_second_runs_and_can_be_repeated(run):
     result = run(WRONG + CORRECT, "-x")
     result.assert_outcomes(passed=2, failed=1)

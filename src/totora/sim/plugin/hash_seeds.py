@@ -60,7 +60,7 @@ class SecondRuns:
             items[:] = [item for item in items if item.nodeid == self._config.args[-1]] or items
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        if report.passed and hasattr(report, _DIGESTS):
+        if report.when == "call" and report.passed and hasattr(report, _DIGESTS):
             self._waiting.append(copy(report))
 
     # As the innermost wrapper, this adds its failures before other plugins look at the session's result.
@@ -98,9 +98,11 @@ class SecondRuns:
         plugins, renamed = self._config.pluginmanager, copy(report)
         renamed.nodeid += "[second run]"
         junit: list[Any] = [each for each in plugins.get_plugins() if type(each).__name__ == "LogXML"]
-        plugins.subset_hook_caller("pytest_runtest_logreport", remove_plugins=junit)(report=report)
         for each in junit:
             each.pytest_runtest_logreport(renamed)
+        # Plugins expect all three phases of a test. pytest-html, for example, shows a result only after its teardown.
+        for phase in _passed(report, "setup"), report, _passed(report, "teardown"):
+            plugins.subset_hook_caller("pytest_runtest_logreport", remove_plugins=junit)(report=phase)
 
     def _difference(self, report: pytest.TestReport, environment: dict[str, str], *extra: str) -> str | None:
         """Run a test in a second pytest. Return how it fails or differs there, or None. A skip is reported here."""
@@ -153,6 +155,13 @@ class SecondRuns:
                     f"\nalone: PYTHONHASHSEED={hash_seed} pytest '{report.nodeid}' --simulate-seed {seed}"
                 )
         return None
+
+
+def _passed(report: pytest.TestReport, when: Literal["setup", "teardown"]) -> pytest.TestReport:
+    """Return the report of another phase of this test, which has passed."""
+    phase = copy(report)
+    phase.when, phase.outcome, phase.longrepr = when, "passed", None
+    return phase
 
 
 def _inherited_options(config: pytest.Config, folder: Path) -> list[str]:
