@@ -273,6 +273,47 @@ def test_old_command_must_not_change_a_new_attribute(load):
         release_twice(load, up_to_class(machines()[key], "Views"), "Views", CASES[key]._replace(edit=edit))
 
 
+LEASES = """
+from msgspec import Struct
+from totora import evolved
+class Take(Struct, tag=True): pass
+class Lease(Struct, tag=True): number: int
+class Leases:
+    def __init__(self):
+        self.count = 0
+    def apply(self, command: Take) -> Lease:
+        self.count += 1
+        return Lease(self.count)
+    def query(self, _: None) -> int:
+        return self.count
+"""
+NOTED_LEASE = """
+@evolved(since=2)
+class TakeNoted(Struct, tag=True): pass
+class NotedLease(Lease): note: str
+"""
+
+
+@pytest.mark.ci
+def test_new_field_of_a_result_needs_a_new_command(load):
+    def with_field(source):
+        return replaced(source, "number: int", r'\g<0>; note: str = ""')
+
+    def with_command(source):
+        source = replaced(source, r"class Lease\(.*", rf"\g<0>{NOTED_LEASE}")
+        source = replaced(source, r"Take\) -> Lease", "Take | TakeNoted) -> Lease | NotedLease")
+        return replaced(
+            source, "return Lease", r'return NotedLease(0, "a") if command == TakeNoted() else Lease'
+        )
+
+    case = Case(with_command, "apply(Take())", "query(None) == n", (), "apply(TakeNoted()).note == 'a'")
+    release_twice(load, LEASES, "Leases", case)
+    with pytest.raises(
+        Divergence, match=r"result\.note.*a new release must keep the results of old commands"
+    ):
+        release_twice(load, LEASES, "Leases", case._replace(edit=with_field))
+
+
 def test_attribute_that_replaces_a_default_of_the_class_is_not_new():
     class First:
         limit = 10

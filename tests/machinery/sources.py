@@ -32,5 +32,5 @@ class OneNode:
     def __init__(self, folder):
         self.nodes, self.data = free_addresses(1), folder / "data"
 
-    def node(self, **contents):
-        return Node(1, self.nodes, data_dir=self.data, settings=SETTINGS, **contents)
+    def node(self, settings=SETTINGS, **contents):
+        return Node(1, self.nodes, data_dir=self.data, settings=settings, **contents)

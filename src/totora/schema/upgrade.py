@@ -199,7 +199,7 @@ class Upgrade:
             return
         is_object = owner not in self._now.objects
         what = f"the object {owner!r}" if is_object else name
-        if _has_methods(self._now) and not _has_methods(self._former):
+        if _has_methods(self._now) != _has_methods(self._former):
             yield Conflict("another kind of program wrote them: start that one, or use a new data directory")
         elif owner and not self._now.objects and _has_methods(self._now):
             mark = f"@command(removed={removed or self.next_version})"

@@ -3,6 +3,7 @@
 import ast
 import re
 import tomllib
+from dataclasses import replace
 
 import pytest
 
@@ -12,7 +13,7 @@ from support.waiting import eventually_in_thread
 from tests.cli.advice.texts import texts_in
 from tests.cli.in_process import invoke
 from tests.machinery.pages import ROOT
-from tests.machinery.sources import OneNode, loader
+from tests.machinery.sources import SETTINGS, OneNode, loader
 from tests.released.release import python
 from totora import ConfigurationError, ReplayMismatch, Service, check_upgrade
 
@@ -125,10 +126,13 @@ def test_added_tag_is_refused_with_the_way_forward(site, kind, types):
 
 @pytest.mark.parametrize("kind", ["log", "memory", "sqlite"])
 @pytest.mark.parametrize("has_tag", [False, True])
-def test_methods_cannot_replace_another_kind_of_program(site, kind, has_tag):
-    first = source_of(kind, ADD) if has_tag else with_types(kind, "Entry = str")
+@pytest.mark.parametrize("had_methods", [False, True])
+def test_methods_and_another_kind_of_program_cannot_replace_each_other(site, kind, has_tag, had_methods):
+    other = source_of(kind, ADD) if has_tag else with_types(kind, "Entry = str")
+    methods = source_of("methods", ADD)
+    first, second = (methods, other) if had_methods else (other, methods)
     site.start(first)
-    site.refuses("methods", source_of("methods", ADD), "another kind of program")
+    site.refuses(kind if had_methods else "methods", second, "another kind of program")
     site.start(first)
 
 
@@ -167,6 +171,20 @@ def test_unreadable_snapshot_is_explained(site):
     with pytest.raises(Exception, match=r"could not read a snapshot.*start that release again"):
         site.start(SAVING.replace('int(b"".join(parts))', 'int("another format")'))
     site.start(SAVING)
+
+
+def test_going_back_from_another_format_is_explained(site):
+    """The cluster has no snapshot yet, but only the checkpoint that the later release has saved at its stop."""
+    later = SAVING.replace('b"0"', 'b"[0]"').replace("join(parts)", 'join(parts).strip(b"[]")')
+    for source in SAVING, later:
+        with site.node(**site.contents(source)) as node:
+            node.wait(node.apply, 1)
+    with pytest.raises(Exception, match="only saves another format, start it again, or accept") as refusal:
+        site.start(SAVING)
+    site.start(later)
+    index = int(re.search(r"accept_replay=(\d+)", str(refusal.value))[1])
+    with site.node(**site.contents(SAVING), settings=replace(SETTINGS, accept_replay=index)) as node:
+        node.wait(node.apply, 1)
 
 
 @pytest.mark.ci

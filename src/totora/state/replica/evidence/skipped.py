@@ -9,14 +9,21 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 from itertools import chain
+from typing import Final
 
 from ....raft.core.summary import Snapshot
 from ....raft.storage.checkpoints import CheckpointFiles, state_of
 from ....types import LogIndex
+from ...apply.parts import WHOLE_SNAPSHOT
 from ...machine.checksums import Checksums, differing, shown
 from ..context import Context
 from ..saver import SaveJob
 from .comparing import NAMES_MAX
+
+_OTHER_FORMAT: Final = (
+    ". If the other release only saves another format, start it again, or accept the difference"
+)
+"""The advice for a custom machine. Only the bytes of its snapshots can be compared, so the states may be equal."""
 
 
 class SkippedCheckpoint:
@@ -86,6 +93,7 @@ class SkippedCheckpoint:
             self._end(
                 f"the entries up to {self._index:,} leave other values in {shown(names[0])} "
                 "than in the last checkpoint, which this program cannot restore"
+                + (_OTHER_FORMAT if WHOLE_SNAPSHOT in names else "")
             )
         else:
             if dropped := _dropped(recorded, job.checksums):
