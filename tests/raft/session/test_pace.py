@@ -77,6 +77,24 @@ def test_only_a_window_is_in_flight():
     assert sum(proposal.count for proposal in paced.out()) == GROWTH_MAX
 
 
+@pytest.mark.parametrize("is_answered", [True, False])
+def test_proposal_is_awaited_for_one_timeout_while_other_requests_wait(is_answered):
+    paced = Paced()
+    paced.submit("first", bytes(WINDOW_BYTES_MIN), deadline_ns=paced.now + 1)
+    for name, timeouts in ("second", 1), ("third", 2):
+        paced.submit(name, bytes(WINDOW_BYTES_MIN), deadline_ns=paced.now + timeouts * TIMEOUT_NS)
+    (first,) = paced.out()
+    assert paced.deadlines_ns == {paced.now + TIMEOUT_NS}
+    paced.pass_time(FAST_NS)
+    assert paced.kind("first") is OutcomeUnknown
+    assert paced.out() == []
+    if is_answered:
+        paced.accept(first, 1)
+    paced.pass_time(TIMEOUT_NS - FAST_NS)
+    assert ("second" not in paced.outcomes) == is_answered
+    assert (paced.out()[0].session == first.session) == is_answered
+
+
 @pytest.mark.parametrize("answer", ["commit", "mismatch"])
 def test_request_times_out_only_a_timeout_after_the_last_answer(answer):
     paced = Paced()

@@ -3,7 +3,8 @@
 A channel accepts up to 64 MiB at once, and a healthy cluster may need many timeouts for that. Two rules let it:
 
 1. No request fails within a timeout after the cluster's last answer. Without a quorum there is no answer, so each
-   request then fails after its own timeout.
+   request then fails after its own timeout. While other requests wait, a proposal is awaited for a whole timeout even
+   if its own have failed, because only an answer ends such failures.
 2. The node sends only as much as the cluster commits well within a timeout, so that the next answer comes in time, also
    for other callers. No fixed size would do that: it is too large for a narrow link, or too small for a distant one.
    So the window follows the latest commits. What they show holds only for a moment and for their leader.
@@ -35,13 +36,14 @@ VALID_NS: Final = 1_000_000_000
 class Pace:
     """The progress of the cluster with the requests of one channel.
 
+    timeout_ns: the timeout of each request.
     until_ns: the time before which no request times out.
     window_bytes: the size of the proposals in flight at which the next one waits.
     """
 
     def __init__(self, now_ns: Callable[[], int], timeout_ns: int) -> None:
         self._now_ns = now_ns
-        self._timeout_ns = self._fastest_ns = timeout_ns
+        self.timeout_ns = self._fastest_ns = timeout_ns
         self.until_ns = self._measured_ns = 0
         self.window_bytes = WINDOW_BYTES_MIN
         self._slow_since_ns = FAR_NS
@@ -52,11 +54,11 @@ class Pace:
     def reset(self, now: int = FAR_NS) -> None:
         """Begin again with the smallest window, unless the present one is still justified at this time."""
         if now > self._measured_ns + VALID_NS:
-            self.window_bytes, self._fastest_ns = WINDOW_BYTES_MIN, self._timeout_ns
+            self.window_bytes, self._fastest_ns = WINDOW_BYTES_MIN, self.timeout_ns
 
     def answered(self) -> None:
         """Record that the cluster has answered a request."""
-        self.until_ns = self._now_ns() + self._timeout_ns
+        self.until_ns = self._now_ns() + self.timeout_ns
 
     def committed(self, sent_ns: int, in_flight_bytes: int) -> None:
         """Record the commit of a proposal, and adapt the window. It was first sent at this time, with this much in flight."""
@@ -70,14 +72,14 @@ class Pace:
         latency_ns = max(1, now - sent_ns)
         self._fastest_ns = min(self._fastest_ns, latency_ns)
         # The distance takes its part of the timeout with any window. Queues may take a third of the rest.
-        target_ns = self._fastest_ns + (self._timeout_ns - self._fastest_ns) // 3
+        target_ns = self._fastest_ns + (self.timeout_ns - self._fastest_ns) // 3
         if latency_ns > target_ns and sent_ns >= self._slow_since_ns:
             # Commits are still slow with a smaller window, so the distance may have grown, as with another follower or
             # a slower disk. Measure it again with the smallest window, or the window would stay small for ever. On a
             # full link, that costs some throughput. The queues of other senders look like distance too, so it may grow
             # only to half of the timeout.
             self.window_bytes = WINDOW_BYTES_MIN
-            self._fastest_ns = max(self._fastest_ns, self._timeout_ns // 2)
+            self._fastest_ns = max(self._fastest_ns, self.timeout_ns // 2)
             self._restarted_ns, self._measured_ns, self._slow_since_ns = now, now, FAR_NS
             return
         self._slow_since_ns = min(self._slow_since_ns, now) if latency_ns > target_ns else FAR_NS

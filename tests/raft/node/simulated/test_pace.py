@@ -1,6 +1,7 @@
 """The requests of a channel wait for each other as long as the cluster answers, and no longer."""
 
 import asyncio
+from itertools import permutations
 
 import pytest
 
@@ -138,3 +139,36 @@ def test_whole_backlog_fails_within_a_timeout_after_the_quorum_is_lost(transport
         assert 3 * S < world.loop.now_ns - lost_ns < 5.01 * S
 
     run(scenario, transport)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("outages_s", [[7], [16], [1.5] * 6], ids=["long", "longer", "repeated"])
+@pytest.mark.parametrize("cut_off", ["all", "sender"])
+@pytest.mark.parametrize("at", [0, 1], ids=["leader", "follower"])
+@pytest.mark.parametrize("transport", ["tcp", "udp"])
+def test_steady_sender_recovers_after_an_outage(transport, at, cut_off, outages_s):
+    """The oldest requests then have less time left than a commit takes, and one of them fills the smallest window."""
+
+    async def scenario(world):
+        impair(world, delay_ns=(S // 10,) * 2)
+        hosts = await started(world)
+        node, calls = paced(hosts[at]), []
+        links = [pair for pair in permutations(hosts, 2) if cut_off == "all" or hosts[at] in pair]
+
+        async def send(seconds):
+            for _ in range(int(10 * seconds)):
+                calls.append(asyncio.gather(node.propose(bytes(17_000)), return_exceptions=True))
+                await world.sleep(0.1)
+
+        for outage_s in outages_s:
+            await send(2)
+            for one, other in links:
+                world.network.cut(one.name, other.name)
+            await send(outage_s)
+            for one, other in links:
+                world.network.heal(one.name, other.name)
+        await send(8)
+        outcomes = await asyncio.gather(*calls)
+        assert not [each for (each,) in outcomes[-70:] if isinstance(each, RaftError)]
+
+    run(scenario, transport, segment_bytes=1 << 24)
