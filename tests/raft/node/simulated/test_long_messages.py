@@ -28,7 +28,7 @@ from totora.raft.links.long_messages import PACKET_BYTES_MAX
 from totora.raft.wire.frames import frame
 from totora.raft.wire.handshake import encode_handshake
 from totora.raft.wire.json_datagrams import DATAGRAM_BYTES_MAX, decode_datagram, encode_datagram
-from totora.sim.env.clock import S
+from totora.sim.env.clock import MS, S
 
 
 def warnings_of(world):
@@ -219,6 +219,18 @@ def test_follower_limits_what_it_forwards_and_keeps_the_rate_of_the_leader(throu
         assert writer.seconds[0] < direct.seconds[0] * (1.5 if network == "narrow" else 1) + 0.3
 
     run(scenario, segment_bytes=1 << 20, request_timeout_s=20)
+
+
+@pytest.mark.ci
+def test_distant_follower_writes_fast_if_near_nodes_form_the_majority():
+    async def scenario(world):
+        *near, far = await with_working_streams(world)
+        for host in near:
+            for ends in (host.name, far.name), (far.name, host.name):
+                world.network.link(*ends).delay_ns = (150 * MS,) * 2
+        await Writer(world, far.running, 40_000).write(300)
+
+    run(scenario, segment_bytes=1 << 24)
 
 
 class Dialler:
