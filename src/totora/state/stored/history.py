@@ -71,9 +71,15 @@ class History:
             self.unconfirmed_index = record.replayed_index
             self.held_index = 0 if record.may_serve else record.replayed_index
             self.contradiction = record.contradiction
-        # A power cut may have undone the replay of that command.
-        self.missed_index = record.missed_index if record.missed_index <= passed_index else 0
-        self.missed_flag = record.missed_flag
+        self.missed_index, self.missed_flag = record.missed_index or 0, record.missed_flag
+        if record.missed_index is None:  # An earlier release does not record what its replays have missed.
+            self.disclaim_effects(self.unconfirmed_index)
+        elif self.missed_index > passed_index and self.has_missed_deploy:
+            # A power cut has undone that replay, but a member may have trusted its own data because of it. Without a
+            # flag, this data would become a second original.
+            self.mark_unconfirmed(passed_index + 1)
+        elif self.missed_index > passed_index:
+            self.missed_index = 0
         self._confirmed_index = record.confirmed_index
         self._has_other_program = record.program != program
 
@@ -81,6 +87,11 @@ class History:
     def is_changed(self) -> bool:
         """Whether the data may come from another program."""
         return self._has_other_program or self.is_inherited
+
+    @property
+    def has_missed_deploy(self) -> bool:
+        """Whether the log shows that flagged data has acknowledged replayed commands with another program."""
+        return self.missed_index > 0 and self.missed_flag != NUMBER_MAX  # See `disclaim_effects`.
 
     @property
     def may_serve(self) -> bool:
