@@ -78,11 +78,12 @@ def test_only_a_window_is_in_flight():
 
 
 @pytest.mark.parametrize("is_answered", [True, False])
-def test_proposal_is_awaited_for_one_timeout_while_other_requests_wait(is_answered):
+@pytest.mark.parametrize("second_ns", [TIMEOUT_NS, 2 * TIMEOUT_NS])
+def test_proposal_is_awaited_for_one_timeout_while_other_requests_wait(is_answered, second_ns):
     paced = Paced()
     paced.submit("first", bytes(WINDOW_BYTES_MIN), deadline_ns=paced.now + 1)
-    for name, timeouts in ("second", 1), ("third", 2):
-        paced.submit(name, bytes(WINDOW_BYTES_MIN), deadline_ns=paced.now + timeouts * TIMEOUT_NS)
+    paced.submit("second", bytes(WINDOW_BYTES_MIN), deadline_ns=paced.now + second_ns)
+    paced.submit("third", deadline_ns=paced.now + 2 * TIMEOUT_NS)
     (first,) = paced.out()
     assert paced.deadlines_ns == {paced.now + TIMEOUT_NS}
     paced.pass_time(FAST_NS)
@@ -91,7 +92,7 @@ def test_proposal_is_awaited_for_one_timeout_while_other_requests_wait(is_answer
     if is_answered:
         paced.accept(first, 1)
     paced.pass_time(TIMEOUT_NS - FAST_NS)
-    assert ("second" not in paced.outcomes) == is_answered
+    assert ("second" not in paced.outcomes) == (is_answered or second_ns > TIMEOUT_NS)
     assert (paced.out()[0].session == first.session) == is_answered
 
 
