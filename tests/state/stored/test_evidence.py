@@ -125,3 +125,10 @@ def test_content_of_sqlite_is_the_same_in_every_program():
         def apply(self, price: int) -> None: ...
 
     assert fingerprint_of_method(Shop, "content") == LIBRARY_ONLY
+
+
+def test_flag_that_only_a_saved_state_has_claims_no_effects():
+    """A crash just after a copy leaves no record, and the copy does not say what its source has missed."""
+    history = History(1, None, 20, is_empty=False)
+    history.inherit(8, 20)
+    assert (history.replayed_index, history.missed_index, history.has_missed_deploy) == (8, 8, False)

@@ -188,16 +188,16 @@ class History:
         This does nothing if the data was confirmed up to `last_index`, the end of that state.
         """
         if replayed_index and last_index > self._confirmed_index:
+            if (
+                not self.unconfirmed_index
+            ):  # Only the saved state has the flag, and it does not say what was missed.
+                self.disclaim_effects(replayed_index)
             self.mark_unconfirmed(replayed_index)
             self.is_inherited = True
 
-    def forget(self, replayed_index: LogIndex) -> None:
-        """Forget which commands were in doubt or confirmed, because the data was replaced. `inherit` must follow.
-
-        replayed_index: the flag of the new data, or 0.
-        """
+    def forget(self) -> None:
+        """Forget which commands were in doubt or confirmed, because the data was replaced. `inherit` must follow."""
         self.confirm(0)
-        self.disclaim_effects(replayed_index)  # A copy does not say what its source has missed.
 
     def disclaim_effects(self, index: LogIndex) -> None:
         """Note that the data may have missed any command from `index` on, although no member is known to have them.
