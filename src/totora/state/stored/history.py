@@ -188,9 +188,8 @@ class History:
         This does nothing if the data was confirmed up to `last_index`, the end of that state.
         """
         if replayed_index and last_index > self._confirmed_index:
-            if (
-                not self.unconfirmed_index
-            ):  # Only the saved state has the flag, and it does not say what was missed.
+            # If only the saved state has the flag, nothing says what its data has missed.
+            if not self.unconfirmed_index:
                 self.disclaim_effects(replayed_index)
             self.mark_unconfirmed(replayed_index)
             self.is_inherited = True
