@@ -28,10 +28,10 @@ from django.http import HttpResponse
 from django.test import AsyncClient, Client
 from django.urls import path
 
+from support.settling import make_leader
 from support.waiting import HANG_S, eventually_in_thread
 from tests.machinery import probe
 from tests.sqlite.connections.local.hosts import running_host
-from totora import TransferFailed
 from totora.django import SqlDatabase, base
 from totora.sqlite.connections.client.transaction import Transaction
 from totora.sqlite.connections.local import node_socket
@@ -167,9 +167,7 @@ WRITE = "UPDATE topics SET views = views + 1 WHERE id = 1"
 
 
 def elect(host, id):
-    while host.nodes[id].status().role != "leader":
-        with suppress(TransferFailed):
-            host.nodes[id].wait(host.nodes[id].transfer, id)
+    host.nodes[id].wait(make_leader, host.nodes[id], id)
 
 
 def election(host):
