@@ -35,7 +35,7 @@ def test_readme_is_a_short_front_page():
 
 
 def test_published_addresses_still_exist():
-    """Each line of the file has a page of 0.11.0 to 0.13.0. The first pages, guide and reference also list anchors.
+    """Each line of the file has a page of 0.11.0 to 0.14.0. The first pages, guide and reference also list anchors.
 
     A design page lists the anchors that released sources name. All pages that released messages and scripts name are listed.
     """
