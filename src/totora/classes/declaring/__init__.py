@@ -25,7 +25,7 @@
 - `timers`: the time of commands, and the calls that wait for it.
 - `transaction_calls`: runs commands and queries in a transaction, and checks their results.
 - `transactional`: `Transactional`, the base class whose commands take effect completely or not at all.
-- `waiting`: waking by key: a query names what it waits for, and is repeated only after that has changed.
+- `waiting`: implements `not_yet` and `wake` for replicated objects.
 
 A *plain* class derives from `Replicated` but not from `Transactional`, so every node executes its commands. A *chain*
 is a sequence of timers, each set by the one before. An object's *group* is what all objects of its state machine share.

@@ -24,7 +24,7 @@ def object_here(replica: T) -> T:
     replaced with a copy that belongs to the tested object, so that the test leaves nothing in the service.
     """
     transaction = current()
-    found = cast(Any, replica)
+    found: Any = replica
     metadata: Metadata = found.__totora__
     if transaction is None:  # A command of a plain class may call a transactional one.
         running = running_here()

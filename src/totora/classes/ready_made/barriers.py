@@ -5,8 +5,9 @@ from __future__ import annotations
 import msgspec
 
 from ...state.machine.steps import Steps, in_steps
+from ...state.machine.waking import not_yet
 from ...state.methods.method import command, query
-from ..declaring.waiting import not_yet, wake
+from ..declaring.waiting import wake
 from .leases import LeaseHolder
 
 

@@ -10,8 +10,9 @@ import msgspec
 from ...class_names import encoded_as
 from ...raft.session.sorted_keys import SortedKeys
 from ...state.machine.steps import Steps, collect, in_steps
+from ...state.machine.waking import not_yet
 from ...state.methods.method import command, query
-from ..declaring.waiting import not_yet, wake
+from ..declaring.waiting import wake
 from ..store.containers.fifo import Fifo
 from ..store.containers.pages import page_of
 from .leases import LeaseHolder

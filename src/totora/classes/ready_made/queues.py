@@ -11,9 +11,10 @@ import msgspec
 from ...class_names import encoded_as
 from ...raft.session.sorted_keys import SortedKeys
 from ...schema.value_forms import Form
+from ...state.machine.waking import not_yet
 from ...state.methods.method import command, query
 from ..declaring.metadata import object_name
-from ..declaring.waiting import not_yet, wake
+from ..declaring.waiting import wake
 from ..store.containers.backlog import Backlog
 from ..store.containers.pages import page_of
 from .leases import LeaseHolder

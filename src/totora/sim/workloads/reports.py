@@ -16,11 +16,11 @@ from typing import Any, Final, cast
 from ...classes.declaring.replicated import Replicated
 from ...classes.declaring.tables.table import Table
 from ...classes.declaring.transactional import Transactional
-from ...classes.declaring.waiting import not_yet, wake
 from ...classes.objects import Objects
 from ...errors import NodeStopped, NotAppended, NotYet, OutcomeUnknown, Unavailable
 from ...objects.events import Events
 from ...reasons import Reason, is_due_to
+from ...state.machine.waking import not_yet, wake
 from ...state.methods.method import command, query
 from ...types import Entry, NodeId
 from ..env.clock import MS, S

@@ -18,7 +18,7 @@ from ...raft.wire.results import Results, encode_with_digests
 from ...rules import Rule
 from ...schema.depth import CALL_DEPTH_MAX, is_too_deep
 from ...types import FAR_NS, LogIndex
-from ..machine.moment import Moment, Run
+from ..machine.moment import CURRENT, Moment, Run
 from ..machine.steps import Steps, Unfinished
 from .calls import Calls
 from .failures import Failures
@@ -105,6 +105,7 @@ class ExecutedBatches:
         rest: Steps[None] | None = None
         shallow_bytes = local.depth_max if run.rules >= Rule.DEPTH_LIMIT else sys.maxsize
         local.running[run] = None
+        CURRENT.change = run
         try:
             for payload in payloads:
                 try:
@@ -132,6 +133,7 @@ class ExecutedBatches:
             if rest is None:
                 long_calls.command = None
             del local.running[run]
+            CURRENT.change = None
         return rest
 
     def _finish_command(

@@ -13,7 +13,8 @@
 - `signature`: the types of a state machine: its commands, queries and results.
 - `steps`: long work of a state machine, in steps between which the event loop can run.
 - `view`: tells whether a query in a thread has read one state, while commands continue.
-- `waiters`: who waits for which key or prefix of a replicated object.
+- `waiters`: who waits for which key or prefix of a state machine or a replicated object.
+- `waking`: waking by key: a query names what it waits for, and is repeated only after that has changed.
 
 Words:
 

@@ -20,11 +20,11 @@ from msgspec import inspect as mi
 from ....errors import NotYet
 from ....schema.type_info import RecordInfo, children, fields_of, type_info
 from ....state.fingerprint.references import variables_of
+from ....state.machine.waking import not_yet
 from ...declaring.call_types import CallType
 from ...declaring.context import Context
 from ...declaring.replicated import Replicated
 from ...declaring.tables.store import stores_of
-from ...declaring.waiting import not_yet
 from ...transactions.indexes.declaration import declarations_in, table_of
 from ...values.attributes import declarations_of, state_of
 from .core_schemas import Unproven
