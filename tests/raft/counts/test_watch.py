@@ -79,6 +79,7 @@ def test_watcher_wakes_once_per_commit() -> None:
         await world.sleep(1)
         calls = await calls_of(host)
         assert calls["raft/api/commits.py Watchers.committed"] == COMMITS
+        assert calls["raft/api/commits.py Watchers._forget"] == 0
         for what in ("raft/api/commits.py Watchers.wait", "raft/node/reading.py LogReader.page"):
             assert WATCHERS * (COMMITS - 1) <= calls[what] <= WATCHERS * COMMITS
         assert 0 < of_watching(calls) <= 14 * WATCHERS * COMMITS
