@@ -205,6 +205,7 @@ class State:
 
     voters: the first voters of the cluster.
     sent: for each sender and receiver, the messages by their keys.
+    highest_terms: the highest term that each server has entered, even if it has lost its disk since.
     """
 
     def __init__(self, voters: Iterable[int]) -> None:
@@ -212,6 +213,7 @@ class State:
         self.servers: Final[dict[int, Server]] = {}
         self.sent: Final[dict[tuple[int, int], dict[bytes, Promise | None]]] = {}
         self.leaders: Final[dict[int, int]] = {}
+        self.highest_terms: Final[dict[int, int]] = {}
         self.committed = self.logs.empty
         self.committed_in: Final[dict[int, Log]] = {}
 
