@@ -41,7 +41,11 @@ class Plan(NamedTuple):
 
 TINY_SHOP: Final = "--rounds 1 --seconds 0.05 --workers 1 --customers 2"
 CASES: Final = {
-    "compare": Plan(545, "--rounds 5 --seconds 5", "--rounds 1 --seconds 0.2"),
+    "compare": Plan(
+        730,
+        "--rounds 5 --seconds 5 --read-seconds 2",
+        "--rounds 1 --seconds 0.2 --read-seconds 0.2 --keys 1000",
+    ),
     # Election timeouts are random, so the spread is part of the result.
     "failover": Plan(60, "--trials 5", "--trials 1", spread_max=0),
     "steady": Plan(340, "--seconds 100", "--seconds 2 --scale 0.01", spread_max=0),

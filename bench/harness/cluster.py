@@ -102,6 +102,7 @@ class Cluster:
 
     folder: the parent of the data directories. None: the nodes keep nothing on disk.
     machine: whether the nodes have the key-value state machine.
+    keys: the number of keys with which that machine begins.
     objects: whether the nodes have a replicated dictionary and locks.
     stamped: whether the nodes note when they send, receive and write.
     settings: the settings that differ from the defaults.
@@ -115,6 +116,7 @@ class Cluster:
         *,
         channels: bool = False,
         machine: bool = False,
+        keys: int = 0,
         objects: bool = False,
         stamped: bool = False,
         settings: Mapping[str, object] | None = None,
@@ -123,6 +125,7 @@ class Cluster:
         self.transport = transport
         self.channels = channels
         self.machine = machine
+        self.keys = keys
         self.objects = objects
         self.stamped = stamped
         self.settings = dict(settings or {})
@@ -140,6 +143,7 @@ class Cluster:
             "transport": self.transport,
             "channels": self.channels,
             "machine": self.machine,
+            "keys": self.keys,
             "objects": self.objects,
             "stamped": self.stamped,
             "settings": self.settings,

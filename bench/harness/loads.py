@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import AbstractContextManager
 from itertools import cycle
 from pathlib import Path
@@ -17,6 +17,7 @@ from bench.harness.output import emit, reporting_failure
 from bench.harness.usage import Usage
 
 __all__ = [
+    "READ_KEYS",
     "FailoverSession",
     "Load",
     "Measurement",
@@ -25,11 +26,23 @@ __all__ = [
     "is_installed",
     "keys",
     "measure",
+    "read_loads",
     "run_load",
+    "run_reads",
 ]
 
 Via: TypeAlias = Literal[
-    "node", "dict", "dict client", "dict reads", "machine", "machine reads", "async for", "for", "watches"
+    "node",
+    "dict",
+    "dict client",
+    "dict reads",
+    "machine",
+    "machine reads",
+    "async for",
+    "for",
+    "watches",
+    "leader reads",
+    "follower reads",
 ]
 
 REQUESTS: Final[dict[Via, str]] = {
@@ -42,11 +55,14 @@ REQUESTS: Final[dict[Via, str]] = {
     "async for": "read the log in a task",
     "for": "read the log in a thread",
     "watches": "append and watch from a client",
+    "leader reads": "read at the leader",
+    "follower reads": "read at a follower",
 }
-"""A client is another process, connected over TCP. The other requests come from the leader's process."""
+"""A client is another process, connected over TCP. Other requests come from a node, by default the leader."""
 
 WARM_UP_S: Final = 0.3
 KEYS: Final = 100_000
+READ_KEYS: Final = 1_000_000
 
 
 def keys() -> Iterator[str]:
@@ -58,17 +74,25 @@ class Load(msgspec.Struct, frozen=True):
     """A closed loop with `in_flight` requests. Each response is followed by the next request.
 
     watches: the number of watches that must have received the entry before a request ends.
+    keys: the number of keys among which a read at a node chooses. 0: it is another kind of load.
     """
 
     via: Via
     payload_bytes: int
     in_flight: int
     watches: int = 0
+    keys: int = 0
 
     def __str__(self) -> str:
         size = f"{self.payload_bytes} B" if self.payload_bytes < 1024 else f"{self.payload_bytes >> 10} KiB"
         watches = f", {self.watches:,} watching" if self.watches else ""
         return f"{REQUESTS[self.via]}, {size}, {self.in_flight:,} in flight{watches}"
+
+
+def read_loads(key_count: int = READ_KEYS) -> tuple[Load, ...]:
+    """Return the linearizable reads with which the libraries are compared."""
+    places: tuple[Via, ...] = ("leader reads", "follower reads")
+    return tuple(Load(via, 16, in_flight, keys=key_count) for via in places for in_flight in (1, 1024))
 
 
 class Measurement(msgspec.Struct, frozen=True):
@@ -103,6 +127,20 @@ def run_load(driver: Worker, pids: list[int], load: Load, seconds: float) -> Mea
         answer["failures"],
         usage.peak_mib,
     )
+
+
+def run_reads(
+    nodes: Collection[Worker], find_leader: Callable[[], Worker], load: Load, seconds: float
+) -> Measurement:
+    """Run one of `read_loads` in the process of a node that has the role which it names."""
+    leader = find_leader()
+    follower = next(each for each in nodes if each is not leader)
+    pids = [each.process.pid for each in nodes]
+    found = run_load(leader if load.via == "leader reads" else follower, pids, load, seconds)
+    # Reads succeed in both roles, so nothing else would show that the figure belongs to another row.
+    if find_leader() is not leader:
+        raise RuntimeError(f"the leader changed during the load: {load}")
+    return found
 
 
 class Session(Protocol):

@@ -13,13 +13,14 @@ from base64 import b64encode
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine
 from itertools import count
+from random import random
 from typing import Any, Final, TypeAlias
 
 from totora import Client, Node, Ok, RaftError
 from totora.raft.session.requests import Result
-from totora.sim.workloads.key_value import Command, Get, Put
+from totora.sim.workloads.key_value import Command, Get, KeyValue, Put
 
-__all__ = ["COMMANDS", "Histogram", "KeyValueClient", "KeyValueNode", "get", "put"]
+__all__ = ["COMMANDS", "Histogram", "KeyValueClient", "KeyValueNode", "get", "get_random", "put", "with_keys"]
 
 KeyValueNode: TypeAlias = Node[Command, Any, Any, Any]
 KeyValueClient: TypeAlias = Client[Command, Any, Any, Any]
@@ -76,6 +77,27 @@ def get(client: KeyValueClient) -> Callable[[], Awaitable[object]]:
     """Return the request of a closed loop, which reads one of the keys that `put` writes."""
     numbers = count()
     return lambda: client.query(Get(f"load{next(numbers) % LOAD_KEYS}"))
+
+
+def with_keys(key_count: int) -> KeyValue:
+    """Return a machine that begins with keys of 16 bytes, because writing a million would take too long.
+
+    Each key is its own value, so that every answer can be checked.
+    """
+    machine = KeyValue()
+    machine.values.update((key, key) for key in map("{:016}".format, range(key_count)))
+    return machine
+
+
+def get_random(node: KeyValueNode, key_count: int) -> Callable[[], Awaitable[object]]:
+    """Return the request of a closed loop, which reads one of the keys of `with_keys`."""
+
+    async def request() -> None:
+        key = f"{int(random() * key_count):016}"  # `randrange` would add more to the measured time.
+        if (value := await node.query(Get(key))) != key:
+            raise RuntimeError(f"the key {key} has the wrong value {value!r}")
+
+    return request
 
 
 async def fill(node: KeyValueNode, command: dict[str, Any]) -> Answer:

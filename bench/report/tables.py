@@ -6,6 +6,7 @@ from collections.abc import Callable
 from statistics import median
 from typing import Final, TypeAlias
 
+from bench.harness.loads import read_loads
 from bench.report.django_pages import django_pages, django_transactions
 from bench.report.log_uses import log_uses
 from bench.report.markdown import NOT_MEASURED, paragraph, table, with_trial_warning
@@ -19,6 +20,8 @@ from bench.report.web_workers import web_workers
 __all__ = ["BLOCKS"]
 
 Block: TypeAlias = Callable[[Results], str]
+
+READS: Final = frozenset(map(str, read_loads()))
 
 
 def _command(results: Results, name: str) -> str:
@@ -85,15 +88,27 @@ def machine(results: Results) -> str:
     )
 
 
-def libraries(results: Results) -> str:
+def _library_tables(case: Case) -> list[str]:
     """The rates of all libraries, and totora's latency and processor time."""
-    case = results["compare"]
     own = case.with_lines(case.select(system="totora"))
     columns = {"p50_ms": "totora: p50, ms", "p99_ms": "p99, ms", "cpu_us": "processor time, µs"}
-    parts = [_comparison(case, *LIBRARIES), _columns(own, "load", columns)]
+    if not case.lines:
+        return [NOT_MEASURED]
+    return [_comparison(case, *LIBRARIES), _columns(own, "load", columns)]
+
+
+def libraries(results: Results) -> str:
+    case = results["compare"]
+    parts = _library_tables(case.with_lines([line for line in case.lines if line.get("load") not in READS]))
     if sent := case.samples("per_s", system="channels", load=BUSY):
         parts.insert(1, f"With 1,024 in flight, the rate of totora's channels is {sent}.")
     return "\n\n".join(parts)
+
+
+def reads(results: Results) -> str:
+    case = results["compare"]
+    lines = [line for line in case.lines if line.get("load") in READS]
+    return "\n\n".join(_library_tables(case.with_lines(lines)))
 
 
 def etcd_api(results: Results) -> str:
@@ -108,6 +123,7 @@ def failover(results: Results) -> str:
 
 MEASURED_BY: Final[dict[Block, str]] = {
     libraries: "compare",
+    reads: "compare",
     log_uses: "log_uses",
     steady: "steady",
     failover: "failover",

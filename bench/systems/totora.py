@@ -1,4 +1,4 @@
-"""Measures totora: from the leader's process, and from a client process over TCP."""
+"""Measures totora: from a node's process, and from a client process over TCP."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from bench.harness.cluster import Cluster, running
-from bench.harness.loads import Load, Measurement, run_load
+from bench.harness.loads import Load, Measurement, run_load, run_reads
 
 __all__ = ["Totora"]
 
@@ -26,6 +26,7 @@ class Totora:
     objects: whether the nodes have a replicated dictionary instead of a log.
     channels: whether a thread sends the entries through the channels of `RaftNode`, one in each request.
     machine: whether the nodes have a key-value state machine in memory.
+    keys: the number of keys with which that machine begins.
     entries: the number of entries of 16 bytes that are written before the first load.
     """
 
@@ -39,6 +40,7 @@ class Totora:
         objects: bool = False,
         channels: bool = False,
         machine: bool = False,
+        keys: int = 0,
         entries: int = 0,
         name: str = "totora",
     ) -> None:
@@ -47,6 +49,7 @@ class Totora:
         self.objects = objects
         self.channels = channels
         self.machine = machine
+        self.keys = keys
         self.entries = entries
         self.name = name
 
@@ -59,6 +62,7 @@ class Totora:
             objects=self.objects,
             channels=self.channels,
             machine=self.machine,
+            keys=self.keys,
             settings=SETTINGS,
         ) as cluster:
             if self.entries:
@@ -75,6 +79,8 @@ class _Session:
         self._pids = cluster.processes.pids
 
     def measure(self, load: Load, seconds: float) -> Measurement:
+        if load.keys:
+            return run_reads(self.cluster.workers.values(), self.cluster.leader, load, seconds)
         if load.via in ("node", "dict", "machine", "async for", "for"):
             return run_load(self._leader, self._pids, load, seconds)
         client = self.cluster.client(self._leader.id)

@@ -33,6 +33,7 @@ type etcdNode struct {
 	proposals chan proposal
 	entries   []raftpb.Entry
 	waiting   []chan error
+	reads     *sharedReads
 	leads     atomic.Bool
 }
 
@@ -52,6 +53,7 @@ func startEtcd(id int, dir string, addresses []string) node {
 		peers:     transport{addresses: addresses},
 		inbox:     make(chan raftpb.Message, 4096),
 		proposals: make(chan proposal, 4096),
+		reads:     newSharedReads(),
 	}
 	go accept(must(net.Listen("tcp", addresses[id-1])), n.inbox)
 	go n.run(uint64(id))
@@ -74,8 +76,11 @@ func (n *etcdNode) run(id uint64) {
 			_ = n.raw.Step(m)
 		case p := <-n.proposals:
 			n.take(p)
-		case <-ticks:
+		case <-n.reads.due():
+			n.raw.ReadIndex(n.reads.begin(id))
+		case now := <-ticks:
 			n.raw.Tick()
+			n.reads.expire(now)
 		}
 		for len(n.inbox) > 0 {
 			_ = n.raw.Step(<-n.inbox)
@@ -122,6 +127,7 @@ func (n *etcdNode) handleReady() {
 	}
 	n.raw.Advance(ready)
 	applied := n.raw.BasicStatus().Applied
+	n.reads.advance(ready.ReadStates, applied)
 	n.leads.Store(leader && applied > 1)
 	if applied > must(n.storage.FirstIndex())+2*kept {
 		check(n.storage.Compact(applied - kept))

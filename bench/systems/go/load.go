@@ -9,14 +9,16 @@ import (
 )
 
 type command struct {
-	Do       string  `json:"do"`
-	Payload  int     `json:"payload_bytes"`
-	InFlight int     `json:"in_flight"`
-	Seconds  float64 `json:"seconds"`
+	Do        string  `json:"do"`
+	Payload   int     `json:"payload_bytes"`
+	InFlight  int     `json:"in_flight"`
+	Seconds   float64 `json:"seconds"`
+	Keys      int     `json:"keys"`
+	ForwardTo string  `json:"forward_to"`
 }
 
 // load runs InFlight callers. Each sends its next request as soon as it has a response.
-func load(c command, propose func([]byte) error) map[string]any {
+func load(c command, request func() error) map[string]any {
 	const keep = 500_000
 	latencies := make([][]int64, c.InFlight)
 	failures := make([]int, c.InFlight)
@@ -34,8 +36,7 @@ func load(c command, propose func([]byte) error) map[string]any {
 				if !start.Before(end) {
 					break
 				}
-				payload := make([]byte, c.Payload)
-				if err := propose(payload); err != nil {
+				if err := request(); err != nil {
 					if failures[caller] == 0 {
 						fmt.Fprintln(os.Stderr, "failed:", err)
 					}

@@ -13,6 +13,8 @@ import (
 type node interface {
 	isLeader() bool
 	propose(data []byte) error
+	// prepareReads is called at the leader first. forwardTo is a free address, for reads that followers forward.
+	prepareReads(state *store, forwardTo string) reader
 }
 
 func check(err error) {
@@ -31,11 +33,19 @@ func main() {
 	check(os.MkdirAll(os.Args[3], 0o755))
 	running := start[os.Args[1]](must(strconv.Atoi(os.Args[2])), os.Args[3], os.Args[4:])
 	in, out := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
-	for c := (command{}); in.Decode(&c) == nil; {
-		if c.Do == "status" {
+	var get reader
+	for c := (command{}); in.Decode(&c) == nil; c = (command{}) {
+		switch {
+		case c.Do == "status":
 			check(out.Encode(map[string]bool{"leader": running.isLeader()}))
-		} else {
-			check(out.Encode(load(c, running.propose)))
+		case c.Do == "prepare_reads":
+			state := newStore(c.Keys)
+			get = running.prepareReads(state, c.ForwardTo)
+			check(out.Encode(map[string]int{"keys": len(state.values)}))
+		case c.Keys > 0:
+			check(out.Encode(load(c, func() error { return readRandomKey(get, c.Keys) })))
+		default:
+			check(out.Encode(load(c, func() error { return running.propose(make([]byte, c.Payload)) })))
 		}
 	}
 }
