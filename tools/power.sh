@@ -21,7 +21,7 @@ for program in unshare ip cc mkfs.ext4 mkfs.xfs mkfs.btrfs; do
 done
 
 mkdir -p build/power
-export POWER_WORK="$(realpath build/power)" LEVEL=quick
+export POWER_WORK="$(realpath build/power)" LARGE=0
 exec unshare --mount --propagation private --net --pid --fork --kill-child --mount-proc sh -euc '
     ip link set lo up
     mount -t tmpfs -o size=6g tmpfs "$POWER_WORK"

@@ -20,7 +20,17 @@ formats='tests/raft/wire tests/schema tests/state/machine tests/classes/declarin
          tests/classes/program'
 broad="$formats tests/raft/api/test_*.py tests/raft/client/test_*.py tests/raft/links/test_*.py tests/raft/node/test_*.py
        tests/state/test_*.py tests/raft/storage tests/raft/system tests/facade/channels tests/classes/node/test_*.py
-       tests/facade/test_*.py tests/offline tests/objects/test_*.py tests/released tests/http tests/etcd"
+       tests/facade/test_*.py tests/offline tests/objects/test_*.py tests/http tests/etcd --ignore=tests/etcd/clients"
+for file in test_class_names test_log_readers test_paths test_phrases test_programs test_served test_upgrade \
+    stored/test_directories stored/test_served_directory; do
+    broad="$broad tests/released/$file.py"
+done
+# These need packages that only .venv has, or take long, as do the other tests of earlier releases.
+for test in released/test_programs.py::test_released_guide_programs_run released/test_programs.py::test_released_examples_run \
+    released/test_phrases.py::test_decisions_hold_with_other_sentences \
+    raft/system/test_native_threads.py::test_exit_waits_for_a_thread_that_ends_under_gevent; do
+    broad="$broad --deselect=tests/$test"
+done
 for file in raft/storage/test_bit_flips raft/storage/test_crashes raft/storage/test_derived_values raft/storage/test_each_operation \
     raft/storage/test_failing_disk raft/storage/test_lost_power raft/storage/test_snapshot_crashes \
     etcd/test_store_history etcd/test_store_random etcd/test_store_simulated; do
@@ -75,7 +85,7 @@ run_tests() {
     [ "$action" != install ] || return 0
     "$venv/bin/totora" demo --entries "$entries" --json >build/pythons/demo.json || { cat build/pythons/demo.json; exit 1; }
     # shellcheck disable=SC2086
-    LEVEL=quick "$venv/bin/python" -m pytest -q -n "$workers" --dist worksteal -p no:cacheprovider -m 'not ci' ${TESTS:-$tests}
+    LARGE=0 "$venv/bin/python" -m pytest -q -n "$workers" --dist worksteal -p no:cacheprovider -m 'not release' ${TESTS:-$tests}
 }
 
 mkdir -p build/pythons

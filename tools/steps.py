@@ -25,10 +25,10 @@ from pathlib import Path
 
 
 def is_source(file: Path) -> bool:
-    """Exclude what changes during a run: its saved output such as `nohup.out`, an editor's files, and the costs."""
+    """Exclude what changes during a run: its saved output such as `nohup.out`, and an editor's files."""
     if len(file.parts) == 1 and file.name != "Makefile" and file.suffix not in (".md", ".py", ".toml"):
         return False
-    return file.is_file() and not file.name.startswith(".") and file != Path("tests/costs.txt")
+    return file.is_file() and not file.name.startswith(".")
 
 
 def checksums() -> dict[str, int]:
@@ -129,7 +129,7 @@ def main(folder: Path, settings: str, steps: Sequence[str]) -> None:
     for step in steps:
         journal = folder / (re.sub(r"\W+", "-", step) + ".jsonl")
         began_s = time.monotonic()
-        # A step with a journal always starts, to find new tests and to record the costs in the usual order.
+        # A step with a journal always starts, to find new tests.
         if step in run.passed and not journal.exists():
             result = "passed earlier"
         elif passes(step, journal):

@@ -74,10 +74,10 @@ fi
 trap 'wineserver --wait' EXIT
 [ -d "$WINEPREFIX" ] || wine winecfg -v win10 >/dev/null 2>&1
 
-export LEVEL=quick
+export LARGE=0
 mapfile -t chosen < <(grep -v '^#' tests/windows/chosen.txt)
 say 'tests under Wine'
 # Python for Windows cannot use all kinds of standard streams of Linux, but it can use pipes.
-true | tools/windows.sh python -m pytest -q -p no:cacheprovider -m 'not ci' "${chosen[@]}" 2>&1 | cat
+true | tools/windows.sh python -m pytest -q -p no:cacheprovider -m 'not release' "${chosen[@]}" 2>&1 | cat
 say 'Windows together with Linux'
 .venv/bin/python -m pytest -q tests/windows/with_linux.py

@@ -17,7 +17,7 @@ def test_pages_compare_the_right_runs():
     assert "local reads | 300 | 200 |" in databases(results)
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_small_run_measures_every_load_with_its_servers(tmp_path):
     sizes = ["--rounds=1", "--seconds=0.01", "--workers=1", f"--folder={tmp_path}"]
     case = run_case(["-m", "bench.django_pages", *sizes, "--systems", "file", "local"], 4 * HANG_S)

@@ -9,7 +9,7 @@ from bench.tools.indexes import main, targets
 EQUAL = dict.fromkeys(("insert_us", "change_us", "other_us", "lookup_us", "start_s", "few_us", "many_us"), 10)
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_small_run_judges_each_target(tmp_path, capsys):
     code = main(
         ["--rows=40", "--calls=10", "--rounds=1", "--kinds", "tables", "declared", f"--folder={tmp_path}"]

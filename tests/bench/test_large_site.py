@@ -6,8 +6,9 @@ import pytest
 
 from bench.tools.large_site import main
 
+pytestmark = pytest.mark.release
 
-@pytest.mark.ci
+
 def test_small_run_compares_every_job_with_the_file(tmp_path, capsys):
     main(["--megabytes=1", "--rows=20", f"--folder={tmp_path}"])
     jobs = {each["job"]: each for each in map(json.loads, capsys.readouterr().out.splitlines())}

@@ -59,6 +59,7 @@ def test_reading_back_counts_the_entries_of_whole_passes(via):
     assert run(scenario())["commits"] == 7
 
 
+@pytest.mark.release
 def test_request_waits_for_the_slowest_watch(monkeypatch):
     async def scenario(world):
         await world.start_all()
@@ -81,7 +82,7 @@ def test_request_waits_for_the_slowest_watch(monkeypatch):
     World(1, size=1, entry_type=bytes).run(scenario)
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_small_run_has_every_row_and_ratio(tmp_path, capsys):
     main(["--rounds=1", "--seconds=0.05", "--entries=100", f"--folder={tmp_path}"])
     text = page_of([json.loads(line) for line in capsys.readouterr().out.splitlines()])

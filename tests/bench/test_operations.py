@@ -13,6 +13,8 @@ from support.waiting import run
 from totora import objects
 from totora.etcd import Etcd
 
+pytestmark = pytest.mark.release
+
 LOCAL = {
     "Locks.lock",
     "Locks.semaphore",
@@ -57,7 +59,6 @@ def test_every_public_method_has_a_case():
     assert measured == public - LOCAL - COMPOSED, "add the operation in bench/workloads"
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("name", WORKLOADS)
 def test_every_case_runs(name, capsys):
     run(measure(name, [20], waiters=2, calls=1))
@@ -67,7 +68,6 @@ def test_every_case_runs(name, capsys):
     assert measured == names_of(WORKLOADS[name](1))
 
 
-@pytest.mark.ci
 def test_blocking_work_counts_as_one_step():
     async def block():
         end_s = time.thread_time() + 0.01
@@ -77,7 +77,6 @@ def test_blocking_work_counts_as_one_step():
     assert run(cost_of(block())).step_s >= 0.01
 
 
-@pytest.mark.ci
 def test_thread_that_holds_the_interpreter_counts_as_a_step():
     cost = run(cost_of(asyncio.to_thread(sum, range(5_000_000))))
     assert cost.step_s >= cost.cpu_s / 2

@@ -181,7 +181,7 @@ def test_target_that_was_not_checked_in_time_is_missed(capsys):
     assert capsys.readouterr().out.count("timeout") == len(TARGETS)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_every_benchmark_has_a_short_command():
     for path in (*ROOT.glob("bench/cases/[a-z]*.py"), *ROOT.glob("bench/tools/[a-z]*.py")):
         assert callable(importlib.import_module(f"bench.{path.stem}").main)

@@ -6,8 +6,9 @@ import pytest
 
 from bench.tools.restart import measure_crash
 
+pytestmark = pytest.mark.release
 
-@pytest.mark.ci
+
 def test_crashed_log_has_one_batch_for_each_write_and_no_clean_stop(tmp_path, capsys):
     writes = 5_000
     measure_crash(tmp_path, writes, runs=1)

@@ -52,7 +52,7 @@ def test_wrong_answer_and_lost_write_are_found(call, arguments, answer):
     assert broken_invariants(untouched, 1, done)
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_small_run_measures_every_call(tmp_path):
     sizes = ["--rounds=1", "--seconds=0.01", "--workers=1", "--customers=2", "--growth=1"]
     case = run_case(["-m", "bench.shop", *sizes, "--systems=pydantic", f"--folder={tmp_path}"], 4 * HANG_S)
@@ -60,7 +60,7 @@ def test_small_run_measures_every_call(tmp_path):
     assert min(case.samples("per_s", system="pydantic")) > 0
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_small_run_on_sqlite_includes_a_report(tmp_path):
     sizes = ["--rounds=1", "--seconds=0.01", "--workers=1", "--customers=2", "--systems=threads"]
     calls = ["mix", "row", "transfer", "mix+report"]

@@ -7,8 +7,9 @@ import pytest
 from bench.report.results import Case
 from bench.tools.sqlite import cluster_and_client, main, report_elections
 
+pytestmark = pytest.mark.release
 
-@pytest.mark.ci
+
 def test_small_run_has_every_step_and_misses_a_target(tmp_path, capsys):
     """The start of Python alone reads more than 5 % of such a small state."""
     assert main(["--rounds=1", "--seconds=0.05", "--state-mib=1", f"--folder={tmp_path}"]) == 1
@@ -20,7 +21,6 @@ def test_small_run_has_every_step_and_misses_a_target(tmp_path, capsys):
     assert case.samples("read_percent")[0] > 5
 
 
-@pytest.mark.ci
 def test_election_is_explained(tmp_path, capsys):
     with cluster_and_client(tmp_path) as (cluster, _):
         assert report_elections(cluster, first_term=0) > 0

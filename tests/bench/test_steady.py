@@ -74,7 +74,7 @@ def test_soak_without_compactions_proves_nothing():
     assert "too short" in found
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_small_run_measures_every_kind_of_state(tmp_path):
     case = run_case(["-m", "bench.steady", "--seconds=2", "--scale=0.02", f"--folder={tmp_path}"], 8 * HANG_S)
     assert (case.errors, case.distinct("state")) == ([], [kind.title for kind in KINDS.values()])

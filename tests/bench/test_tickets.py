@@ -53,7 +53,7 @@ def test_lost_write_is_a_failure(call):
         require_all_bookings("system", done + Counter([call]), totals)
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_processor_time_includes_children_that_have_ended():
     """PostgreSQL starts a process for each connection."""
     busy = "import time\nwhile time.process_time() < 0.1: pass"
@@ -69,7 +69,7 @@ def small_run(folder, *systems):
     return case
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_small_run_measures_every_call(tmp_path):
     case = small_run(tmp_path, "connection", "methods", "file")
     assert len(case.lines) == 10

@@ -8,8 +8,9 @@ from bench.report.results import Case
 from bench.tools.timers import measure_deadline, measure_idle, measure_writes
 from support.waiting import run
 
+pytestmark = pytest.mark.release
 
-@pytest.mark.ci
+
 def test_small_run_has_every_figure(tmp_path, capsys):
     run(measure_writes(pending=30, listeners=2, writes=5, rounds=1, folder=tmp_path))
     run(measure_idle(2, 0.01, tmp_path))

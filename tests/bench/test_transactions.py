@@ -7,11 +7,12 @@ import pytest
 from bench.report.results import Case
 from bench.tools.transactions import main
 
+pytestmark = pytest.mark.release
+
 SCANS = [f"{module}_{call}_us" for module in ("ledgers", "model_ledgers") for call in ("query", "command")]
 FIELDS = "service_us", "node_us", "memory_mib", "restart_s", "pause_ms", "migration_s", "elections", *SCANS
 
 
-@pytest.mark.ci
 def test_small_run_has_every_figure(tmp_path, capsys):
     main(["--rows=200", "--transfers=80", "--rounds=1", f"--folder={tmp_path}"])
     case = Case(lines=[json.loads(line) for line in capsys.readouterr().out.splitlines()])

@@ -37,7 +37,7 @@ def test_lease_reads_are_a_row_beside_the_confirmed_reads(capsys):
     assert rows in web_workers(printed(capsys))
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_cluster_for_lease_reads_has_a_lease(tmp_path):
     with (
         running(LEASED, tmp_path / "nodes", None) as servers,
@@ -46,7 +46,7 @@ def test_cluster_for_lease_reads_has_a_lease(tmp_path):
         assert client.wait(client.members.list, timeout_s=HANG_S).lease_s == 0.5
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_small_run_measures_only_reads_with_leases(tmp_path):
     sizes = ["--rounds=2", "--seconds=0.01", "--workers=1", "--styles=blocking", "--links=TLS"]
     case = run_case(

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from support.ports import free_addresses
 from tests.cli.damage import corrupt
 from tests.cli.shell import Cluster, running_cluster, started, totora
 from totora.cli.support.text import NEW_NUMBERS
+
+pytestmark = pytest.mark.slow
 
 
 def values(*words: str | Path) -> list[str]:

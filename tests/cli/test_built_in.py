@@ -21,7 +21,7 @@ from totora.cli.support.served_objects import served_objects
 from totora.objects import Batteries, Counter
 from totora.sqlite import SqlDatabase
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 SQL = "use totora sql"
 

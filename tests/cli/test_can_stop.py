@@ -55,6 +55,7 @@ def test_node_can_stop(id, found):
     assert why_not_stop(id, found, COMMIT_INDEX) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("id", "found", "words"),
     [

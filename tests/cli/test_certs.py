@@ -53,6 +53,7 @@ def handshake(server, client, host):
     assert ends[1].getpeercert()["subject"] == ((("commonName", client),),)
 
 
+@pytest.mark.slow
 def test_certificates_pass_strict_checks():
     certs("--nodes", "1=10.0.0.1:7000,2=db.example:7000")
     certs("node-3", "web=*.example.com,::2")
@@ -66,6 +67,7 @@ def test_certificates_pass_strict_checks():
     assert {path.stat().st_mode & 0o777 for path in Path("certs").glob("*.key")} == {0o600}
 
 
+@pytest.mark.slow
 def test_renewal_keeps_keys_and_hosts():
     certs("node-1=db.example", "client", "--days", "1")
     before, first = files(), expiry("client")
@@ -100,6 +102,7 @@ def test_existing_ca_and_key_are_used():
     assert before.items() < files().items()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "damage", "message"),
     [
@@ -137,7 +140,7 @@ def test_missing_extra_is_named(monkeypatch):
     assert "its extra `certs`" in invoke("certs", "client").output
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_etcdctl_accepts_the_certificates(tmp_path):
     certs("node-1", "client", "--dir", ".")
     address = "{}:{}".format(*free_addresses(1)[1])
@@ -200,6 +203,7 @@ def extensions(name):
     return {each for each in found if "KeyIdentifier" not in type(each.value).__name__}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["db", "node-1"])
 @pytest.mark.parametrize("hosts", [[], ["db.example"]])
 @pytest.mark.parametrize("purposes", [[], [CLIENT], [SERVER], [SERVER, CLIENT], [x509.OID_CODE_SIGNING]])

@@ -106,6 +106,7 @@ def test_undecided_history_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     assert json.loads(check(puzzle, "--json").stdout)["linearizable"] is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "expected"),
     [
@@ -126,6 +127,7 @@ def test_invalid_line_exits_with_2(line: str, expected: str, tmp_path: Path) -> 
     assert output.startswith(f"totora check-history: {file}: {expected}")
 
 
+@pytest.mark.slow
 def test_missing_file_exits_with_2(tmp_path: Path) -> None:
     ended = totora("check-history", tmp_path / "none")
     assert (ended.code, ended.out) == (2, "")

@@ -16,6 +16,8 @@ from tests.machinery.logs import read_log
 from tests.machinery.marks import needs_linux
 from totora import Entry
 
+pytestmark = pytest.mark.slow
+
 LARGEST = 1 << 20
 
 

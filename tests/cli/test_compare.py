@@ -17,6 +17,8 @@ from tests.machinery.nodes import QUICK
 from tests.state.stored.ledgers import SavedLedger
 from totora import Node
 
+pytestmark = pytest.mark.slow
+
 
 class Labelled(SavedLedger):
     label = b"same"
@@ -52,7 +54,6 @@ def running(machines):
             serving.result()
 
 
-@pytest.mark.ci
 def test_compare_succeeds_until_a_member_differs():
     machines = {id: Labelled() for id in (1, 2, 3)}
     with running(machines) as node_list:

@@ -14,15 +14,17 @@ import pytest
 
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import TOTORA, environment, python, started, totora
-from tests.machinery.levels import by_level
 from tests.machinery.marks import needs_linux
 from tests.machinery.programs import Program
+from tests.machinery.sizes import sized
 from totora import Entry
 from totora.cli.demo.command import run_demo
 from totora.cli.demo.logs import read_log
 from totora.cli.support.exits import Failed
 
-ENTRIES = by_level(quick=3_000, ci=30_000)
+pytestmark = pytest.mark.slow
+
+ENTRIES = sized(small=3_000, large=30_000)
 EXPECTED_EVENTS = [
     "started",
     "elected",
@@ -53,7 +55,6 @@ def demo_processes(folder: Path) -> list[int]:
     return found
 
 
-@pytest.mark.ci
 def test_json_output(folder: Path) -> None:
     ended = totora("demo", "--entries", str(ENTRIES), "--json", TMPDIR=str(folder))
     assert (ended.code, ended.err) == (0, ""), ended
@@ -85,7 +86,6 @@ def test_json_output(folder: Path) -> None:
         assert [node["id"] for node in event["nodes"]] == [1, 2, 3]
 
 
-@pytest.mark.ci
 def test_plain_output_for_file(folder: Path) -> None:
     """The lines of this file include equal and empty ones."""
     ended = totora("demo", __file__, TMPDIR=str(folder))
@@ -112,7 +112,6 @@ def test_plain_output_for_file(folder: Path) -> None:
     assert any("100%" in line for line in lines)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("text", ["one", "one\ntwo", "\n\n\n"])
 def test_short_input(folder: Path, tmp_path_factory: pytest.TempPathFactory, text: str) -> None:
     """Some lines are always sent after the leader was killed, so that the next leader acknowledges them."""
@@ -164,7 +163,6 @@ def doubled(log: Log) -> None:
     log.insert(41, log[40])
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(
     ("damage", "expected"),
     [
@@ -217,7 +215,6 @@ main()
 """
 
 
-@pytest.mark.ci
 def test_failure_exits_with_1_and_one_line(folder: Path) -> None:
     """The first line is missing on node 3."""
     ended = python("-c", FAULTY_DEMO, TMPDIR=str(folder))
@@ -231,7 +228,6 @@ def test_failure_exits_with_1_and_one_line(folder: Path) -> None:
     assert verdict["why"].startswith("the logs differ from the acknowledged lines: node 3")
 
 
-@pytest.mark.ci
 def test_unexpected_node_exit_fails_demo(folder: Path) -> None:
     with started("demo", "--json", TMPDIR=str(folder)) as process:
         assert process.stdout is not None
@@ -260,9 +256,8 @@ main()
 """It reads the logs only after its input is closed, so it cannot end before the first signal."""
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize(("number", "code", "word"), by_level(quick=ENDS[:1], ci=ENDS))
-@pytest.mark.parametrize("act", by_level(quick=["killed"], ci=["progress", "killed", "stopped"]))
+@pytest.mark.parametrize(("number", "code", "word"), ENDS)
+@pytest.mark.parametrize("act", ["progress", "killed", "stopped"])
 def test_signal_leaves_no_process_and_no_directory(
     folder: Path, act: str, number: int, code: int, word: str
 ) -> None:
@@ -295,7 +290,6 @@ def test_kill_9_of_the_demo_leaves_no_process(tmp_path: Path) -> None:
     eventually_in_thread("the nodes have ended", lambda: not demo_processes(tmp_path))
 
 
-@pytest.mark.ci
 def test_closed_output_pipe(folder: Path) -> None:
     command = f"{' '.join(TOTORA)} demo --entries 3000 | head -n 2"
     ended = subprocess.run(

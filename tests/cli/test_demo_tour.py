@@ -5,9 +5,11 @@ from pathlib import Path
 import pytest
 
 from tests.cli.shell import python, totora
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 
-SIZE, LEFT = by_level(quick=(2, 1), ci=(5, 3))
+pytestmark = pytest.mark.slow
+
+SIZE, LEFT = sized(small=(2, 1), large=(5, 3))
 """The number of members after the first and the last phase of the tour."""
 TOUR = f"""
 import sys
@@ -19,7 +21,6 @@ main()
 """
 
 
-@pytest.mark.ci
 def test_tour_loses_nothing() -> None:
     """The members change from one node to SIZE nodes, to SIZE others, and to LEFT of them. The logs of these are checked."""
     ended = python("-c", TOUR)

@@ -141,10 +141,9 @@ def through_pipe(run):
     return result, received[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ACCEPTED_BY, ids=lambda name: ascii(name[:20]))
-@pytest.mark.parametrize(
-    "command", [pytest.param(each, marks=() if each == "backup" else pytest.mark.ci) for each in COMMANDS]
-)
+@pytest.mark.parametrize("command", COMMANDS)
 def test_data_arrives_or_nothing_changes(command, name, commands, names):
     before = listing()
     result, piped = through_pipe(lambda: totora(*commands[command], name))
@@ -159,6 +158,7 @@ def test_data_arrives_or_nothing_changes(command, name, commands, names):
     assert len(after) <= len(before) + 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", sorted(ALL - STREAMS))
 def test_terminal_is_not_replaced(command, commands, names):
     """Nobody can replace a terminal's own name, so this is safe."""
@@ -169,6 +169,7 @@ def test_terminal_is_not_replaced(command, commands, names):
         assert destination(name, "stream") == Path(name)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["export records", "export records as SQLite", "replay"])
 @pytest.mark.parametrize("make", [os.link, os.symlink])
 def test_input_is_not_overwritten(command, make, commands, names):
@@ -182,6 +183,7 @@ def test_input_is_not_overwritten(command, make, commands, names):
     assert listing() == before
 
 
+@pytest.mark.slow
 def test_two_outputs_need_two_files(commands, names):
     assert "would change new" in totora(*commands["trace"], "new", "--history", "./new").stderr
     assert not Path("new").exists()
@@ -205,6 +207,7 @@ def test_file_that_appears_meanwhile_stays(names):
     assert Path("new").read_text() == "of another program"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", ["empty", "empty/new", "pipe", "dangling", "loop", "linked-folder", "missing/new"]
 )

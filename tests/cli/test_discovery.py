@@ -14,6 +14,8 @@ from support.waiting import eventually_in_thread
 from tests.cli.shell import Cluster, totora
 from totora.types import NodeId
 
+pytestmark = pytest.mark.slow
+
 
 class Discovering(Cluster):
     """A cluster of `count` nodes. The first three found it. Each node also gets its ID and address, because they share a host."""

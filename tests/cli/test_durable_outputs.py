@@ -8,6 +8,8 @@ import pytest
 
 from tests.sqlite.existing import SIMPLE, execute, restore, totora
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(params=["export", "certs", "certs --renew"])
 def command(request, tmp_path):

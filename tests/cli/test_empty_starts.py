@@ -45,6 +45,7 @@ def test_empty_path_is_not_the_current_directory(words):
     assert "the path is empty" in refused.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "own"), [(("--dev", "--data", "data"), "data/dev"), (("--data", "data/inner"), "data/inner")]
 )
@@ -59,6 +60,7 @@ def test_restored_node_is_not_ignored(options, own):
     run._require_no_node_above(Path(own))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_run", [False, True])
 def test_layout_that_has_worked_before_only_gets_a_warning(has_run, capsys):
     assert restore("app.db", "data").exit_code == 0
@@ -82,6 +84,7 @@ def test_file_that_was_copied_without_its_wal_is_refused():
     assert "that any copy.db-wal was copied" in refused.stdout
 
 
+@pytest.mark.slow
 def test_file_without_rows_gets_a_warning():
     restored = restore(execute("new.db", "CREATE TABLE t (a)"), "data")
     assert restored.exit_code == 0

@@ -11,7 +11,7 @@ from support.ports import free_addresses
 from support.processes import Processes
 from support.waiting import eventually_in_thread
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 PROGRAM = """
 import sys

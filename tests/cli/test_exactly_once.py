@@ -13,8 +13,10 @@ import pytest
 
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import Cluster, started
-from tests.machinery.levels import by_level
 from tests.machinery.logs import read_log
+from tests.machinery.sizes import sized
+
+pytestmark = pytest.mark.slow
 
 CHUNK_LINES = 100
 
@@ -77,7 +79,7 @@ def test_append_survives_kill_9_of_the_leader(cluster: Cluster) -> None:
         assert process.stdout is not None
         assert process.stderr is not None
         writer = LineWriter(process.stdin, random.Random(7))
-        for _ in range(by_level(quick=2, ci=10)):
+        for _ in range(sized(small=2, large=10)):
             with writer.running():
                 wait_for_more(cluster)
                 cluster.kill(leader)

@@ -15,6 +15,8 @@ from tests.cli.shell import Cluster, Ended, running_cluster, started, totora
 from tests.machinery.nodes import QUICK
 from totora import Node, Settings
 
+pytestmark = pytest.mark.slow
+
 # -- no cluster
 
 

@@ -17,6 +17,8 @@ from tests.cli.shell import totora
 from totora import Context, Events, Node, Replicated, Settings, Table, Transactional, command, evolved
 from totora.objects import Dict, Queue, Set
 
+pytestmark = pytest.mark.slow
+
 HOSTILE = "a\x1b[2J\r\n\x07\x7f\x9b\u202e\u2028z"
 OBJECTS = "--objects", f"{__name__}:objects"
 
@@ -236,7 +238,6 @@ def test_copy_of_the_cluster_is_removed(sources, tmp_path, monkeypatch):
     assert not list(tmp_path.iterdir())
 
 
-@pytest.mark.ci
 def test_log_of_text_has_no_calls(tmp_path):
     nodes = free_addresses(1)
     options = "--nodes", f"1=127.0.0.1:{nodes[1][1]}", "--timeout", str(HANG_S)

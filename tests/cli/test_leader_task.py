@@ -13,7 +13,7 @@ from tests.examples.process import Process
 from totora import Node
 from totora.cli.supervision.leader_task import LeaderTask
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 STATE = """
 import asyncio, sys

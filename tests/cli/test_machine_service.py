@@ -9,7 +9,7 @@ from support.ports import free_addresses
 from support.waiting import HANG_S
 from tests.cli.shell import started, totora
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 STATE = """
 import msgspec

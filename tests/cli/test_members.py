@@ -12,6 +12,8 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import Cluster, running_cluster, started, totora
 from totora.types import NodeId
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
@@ -67,7 +69,6 @@ def test_change_in_effect_succeeds_with_if_needed(cluster: Cluster) -> None:
         assert members(cluster, *words.split(), "--if-needed") == listed
 
 
-@pytest.mark.ci
 def test_voter_is_demoted(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
         eventually_in_thread(
@@ -202,7 +203,6 @@ def test_replace_dead_member(tmp_path: Path) -> None:
             assert node.wait(HANG_S) == 0
 
 
-@pytest.mark.ci
 def test_node_of_another_cluster_cannot_join(tmp_path: Path) -> None:
     """This happens if each node was first started with itself as the only member."""
     ((host, port),) = free_addresses(1).values()

@@ -21,6 +21,8 @@ from totora.sqlite.adoption import adopting
 from totora.sqlite.saving import snapshots
 from totora.types import format_address
 
+pytestmark = pytest.mark.slow
+
 
 class Screen(io.StringIO):
     def isatty(self):
@@ -44,7 +46,6 @@ def sources(tmp_path_factory):
 RESTORE = "{backup} --id=1 --data=new --write"
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(
     ("command", "words", "owner", "function", "line"),
     [
@@ -80,7 +81,6 @@ def test_long_step_is_shown_while_it_runs(
     assert getattr(owner, function) is original, "the step has run"
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(("stream", "every_s"), [(io.StringIO, 0), (Screen, 3_600)], ids=["cron", "short"])
 def test_other_backups_stay_silent(stream, every_s, sources, tmp_path, monkeypatch):
     monkeypatch.setattr(progress, "EVERY_S", every_s)

@@ -6,11 +6,15 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from threading import Thread
 
+import pytest
+
 from support.ports import free_addresses
 from tests.cli.shell import started, totora
 from tests.machinery.certificates import Authority
 from totora.raft.system.tls import tls_contexts
 from totora.types import format_address
+
+pytestmark = pytest.mark.slow
 
 
 def options_of(authority: Authority) -> tuple[str | Path, ...]:

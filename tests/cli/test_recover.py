@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from support.ports import free_addresses
 from tests.cli.shell import running_cluster, started, totora
+
+pytestmark = pytest.mark.slow
 
 
 def test_recover_from_single_survivor(tmp_path: Path) -> None:

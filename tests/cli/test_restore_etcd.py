@@ -23,6 +23,8 @@ from totora.offline.frozen import frozen
 from totora.raft.storage.identity import IDENTITY
 from totora.raft.system.disk import RealDisk
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = Settings(**TIMEOUTS | {"request_timeout_s": HANG_S})
 ALONE = "--id", "1", "--address", "127.0.0.1:7001"
 

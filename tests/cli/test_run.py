@@ -21,7 +21,7 @@ from tests.cli.shell import TOTORA, Ended, environment
 from tests.machinery.pages import ROOT, block
 from tests.machinery.programs import Program
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 STATE = """
 from totora import LocalFailure, Replicated, Service, Settings, command

@@ -14,6 +14,8 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import Cluster, Ended, running_cluster, started, totora
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
@@ -183,7 +185,6 @@ def test_wait_timeout_is_explained() -> None:
         assert waiting.wait(HANG_S) == 143
 
 
-@pytest.mark.ci
 def test_lost_lock_terminates_command(tmp_path: Path) -> None:
     """The cluster has failed, so the lease will expire and others could get the lock."""
     out = tmp_path / "out"

@@ -19,6 +19,8 @@ from tests.cli.shell import TOTORA, Cluster, environment, running_cluster, start
 from tests.machinery.marks import needs_linux
 from tests.machinery.programs import Program
 
+pytestmark = pytest.mark.slow
+
 SIGNALS = [(signal.SIGINT, 130, "interrupted"), (signal.SIGTERM, 143, "terminated")]
 
 
@@ -186,7 +188,6 @@ def needs_pid_namespace(test):
     return test if works else pytest.mark.lacks("the right to create a PID namespace")(test)
 
 
-@pytest.mark.ci
 @needs_pid_namespace
 @pytest.mark.parametrize("module", ["click", "state"])
 def test_process_1_ends_at_sigterm_during_an_import(module: str, tmp_path: Path) -> None:

@@ -17,8 +17,8 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.in_process import AGAIN, SEED, InThreads, invoke
 from tests.cli.shell import Ended, started, totora
 from tests.cli.terminal import terminal
-from tests.machinery.levels import level
 from tests.machinery.marks import needs_linux
+from tests.machinery.sizes import is_large
 from tests.mutants.example import BREAKS, BROKEN, seeded_bug_environment
 from totora.cli.simulate.view import replay_words
 from totora.sim.faults import KINDS
@@ -26,12 +26,14 @@ from totora.sim.simulation import Plan
 from totora.trace.history.linearizability import check_history
 from totora.trace.history.operations import load_history
 
+pytestmark = pytest.mark.slow
+
 SHORT = ("--seconds", "5", "--jobs", "1", "--workload", "log")
 
 
 def simulate(*words: str | Path) -> Ended:
-    """Run `totora simulate`, and wait until it has ended. At LEVEL=quick, it runs in this process."""
-    if level() != "quick":
+    """Run `totora simulate`, and wait until it has ended. At small sizes, it runs in this process."""
+    if is_large():
         return totora("simulate", *words)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("totora.cli.simulate.runs.Workers", InThreads)
@@ -92,14 +94,12 @@ def test_invalid_ledger_is_rejected(tmp_path: Path) -> None:
     assert ended.failed().startswith(f"totora simulate: {tmp_path / 'ledger'}: line 1: ")
 
 
-@pytest.mark.ci
 def test_hours_need_no_seeds() -> None:
     ended = simulate("--hours", "0.01", *SHORT, "--json")
     assert ended.code == 0
     assert 36 <= summary(ended)["simulated_s"] < 120
 
 
-@pytest.mark.ci
 def test_minutes_limit_real_time() -> None:
     """No run starts after this time, but started runs are completed."""
     ended = simulate("--seeds", "7:", "--minutes", "0.02", *SHORT, "--json")
@@ -110,7 +110,6 @@ def test_minutes_limit_real_time() -> None:
 # -- violations
 
 
-@pytest.mark.ci
 def test_violation_is_reported_shrunk_and_replayed(tmp_path: Path) -> None:
     """The printed commands reproduce the same violation."""
     variables = seeded_bug_environment(tmp_path)
@@ -134,7 +133,6 @@ def test_violation_is_reported_shrunk_and_replayed(tmp_path: Path) -> None:
     assert fixed.out.endswith("all checks passed\n")
 
 
-@pytest.mark.ci
 def test_violation_as_json(tmp_path: Path) -> None:
     """The JSON output contains the violation, the shrunk run and the summary."""
     variables = seeded_bug_environment(tmp_path)
@@ -156,7 +154,6 @@ def test_violation_as_json(tmp_path: Path) -> None:
 # -- one run
 
 
-@pytest.mark.ci
 def test_replay_writes_valid_trace(tmp_path: Path) -> None:
     """The trace is the same each time."""
     files = tmp_path / "one", tmp_path / "other"
@@ -295,7 +292,6 @@ GOES_ON = ("--jobs", "1", *LONG[4:])
 ENDS = [(signal.SIGTERM, "terminated"), (signal.SIGINT, "interrupted")]
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(("number", "words"), ENDS)
 def test_signal_stops_workers_and_prints_summary(number: signal.Signals, words: str, tmp_path: Path) -> None:
     """The ledger remains, and the same command continues the campaign."""
@@ -319,7 +315,6 @@ def test_signal_stops_workers_and_prints_summary(number: signal.Signals, words: 
     assert (summary(again)["resumed"], summary(again)["played"]) == (played, played + 1)
 
 
-@pytest.mark.ci
 def test_sigkill_leaves_no_workers_and_resumable_ledger(tmp_path: Path) -> None:
     """The workers end with the command, however long their runs are."""
     ledger = tmp_path / "ledger"
@@ -350,7 +345,6 @@ def test_killed_worker_fails_command() -> None:
     assert re.search(r"^not played  1: seed 0", out, re.MULTILINE)
 
 
-@pytest.mark.ci
 def test_ctrl_c_clears_progress_line() -> None:
     with terminal("simulate", *LONG, width=60) as shell:
         shell.wait_for(r"\r[1-9][\d,]* of 100,000 runs  [\d.]+ h simulated")
@@ -363,7 +357,6 @@ def test_ctrl_c_clears_progress_line() -> None:
     assert "Traceback" not in shell.shown
 
 
-@pytest.mark.ci
 def test_broken_pipe_stops_command(tmp_path: Path) -> None:
     """The command ends when it prints the first violation. No worker remains, and nothing is printed on stderr."""
     variables = seeded_bug_environment(tmp_path)

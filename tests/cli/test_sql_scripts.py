@@ -63,6 +63,7 @@ def read(data, monkeypatch):
     return text_of(None)
 
 
+@pytest.mark.slow
 def test_script_that_succeeds_in_sqlite3_has_the_same_effect_or_is_refused(monkeypatch):
     random, compared = Random(0), 0
     while compared < 200:

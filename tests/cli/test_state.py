@@ -2,10 +2,14 @@
 
 import json
 
+import pytest
+
 from support.ports import free_addresses
 from support.waiting import HANG_S, run
 from tests.cli.in_process import invoke
 from totora import Events, Node, Replicated, Settings, command
+
+pytestmark = pytest.mark.slow
 
 
 class Seats(Replicated):

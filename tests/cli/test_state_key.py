@@ -19,7 +19,7 @@ from totora.classes.values.large_dicts import PIECE_ITEMS
 from totora.raft.storage import snapshot_format
 from totora.raft.system.disk import RealFile
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 ROWS, ROW_BYTES, NAMES = 1_500, 4_000, 3 * CHUNK_MAX
 KEYS = (

@@ -21,7 +21,7 @@ from totora.errors import ReplayMismatch
 from totora.raft.node.directory.opening import cannot_listen
 from totora.types import format_address
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 STATE = "from totora import Service\nfrom totora.objects import Counter\nservice = Service(Counter())"
 

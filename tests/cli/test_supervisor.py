@@ -18,6 +18,8 @@ from tests.machinery.marks import needs_linux
 from tests.machinery.programs import Program
 from totora.cli.supervision import supervisor
 
+pytestmark = pytest.mark.slow
+
 WRAPPER = """
 import asyncio, os, signal, sys
 import click
@@ -331,7 +333,6 @@ long_timeouts.main()
 """
 
 
-@pytest.mark.ci
 def test_lock_is_renewed_until_the_cleanup_has_ended(tmp_path):
     """The cleanup takes longer than the lease, which outlasts a pause of a few seconds."""
     text = f"trap 'echo TERM >>log; sleep 9; echo cleaned >>log; exit' TERM; {DAEMONS}; {READY}; wait"

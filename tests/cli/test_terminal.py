@@ -27,6 +27,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 # -- append
 
 
+@pytest.mark.slow
 def test_typed_lines_are_appended_one_by_one(cluster: Cluster) -> None:
     """The command prints the index of each line, and ends with Ctrl-D. It shows no bar, which would disturb typing."""
     with terminal("append", "--nodes", cluster.node_list) as shell:
@@ -43,6 +44,7 @@ def test_typed_lines_are_appended_one_by_one(cluster: Cluster) -> None:
     assert [entry["value"] for entry in log] == ["first", "second"]
 
 
+@pytest.mark.slow
 def test_ctrl_c_ends_typing(cluster: Cluster) -> None:
     with terminal("append", "--nodes", cluster.node_list) as shell:
         shell.wait_for("Ctrl-D ends")
@@ -54,6 +56,7 @@ def test_ctrl_c_ends_typing(cluster: Cluster) -> None:
     assert shell.shown.replace("^C", "").endswith("\r\n\r\ntotora append: interrupted; 1 line appended\r\n")
 
 
+@pytest.mark.slow
 def test_typed_lines_show_wait_reason(tmp_path: Path) -> None:
     nobody = Cluster(tmp_path, 1).node_list
     with terminal("append", "--nodes", nobody) as shell:
@@ -65,6 +68,7 @@ def test_typed_lines_show_wait_reason(tmp_path: Path) -> None:
     assert "nothing was appended" in shell.shown
 
 
+@pytest.mark.slow
 def test_file_shows_transient_progress_bar(cluster: Cluster, tmp_path: Path) -> None:
     file = tmp_path / "text"
     file.write_text("x\n" * 400_000)
@@ -79,6 +83,7 @@ def test_file_shows_transient_progress_bar(cluster: Cluster, tmp_path: Path) -> 
     assert shell.shown.count("\x1b[?25l") == shell.shown.count("\x1b[?25h"), "the cursor is there again"
 
 
+@pytest.mark.slow
 def test_ctrl_c_clears_progress_bar(cluster: Cluster, tmp_path: Path) -> None:
     file = tmp_path / "text"
     file.write_text("x\n" * 5_000_000)
@@ -139,6 +144,7 @@ def test_wait_reason_is_printed_once(capsys: pytest.CaptureFixture[str]) -> None
 # -- log and status
 
 
+@pytest.mark.slow
 def test_status_fits_the_terminal_and_has_colours(cluster: Cluster) -> None:
     with terminal("status", "--nodes", cluster.node_list, width=40) as shell:
         assert shell.end() == 0
@@ -148,6 +154,7 @@ def test_status_fits_the_terminal_and_has_colours(cluster: Cluster) -> None:
     assert "\x1b[1;32m" in lines[1], "the leader"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "variables"),
     [("status", {"NO_COLOR": "1"}), ("status", {"TERM": "dumb"}), ("log", {"NO_COLOR": "1"})],
@@ -167,7 +174,7 @@ def test_colour_can_be_disabled(cluster: Cluster, command: str, variables: dict[
 # -- demo
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_demo_is_drawn_in_place(tmp_path: Path) -> None:
     with terminal("demo", "--entries", "3000", variables={"TMPDIR": str(tmp_path)}) as shell:
         assert shell.end() == 0
@@ -185,7 +192,7 @@ def test_demo_is_drawn_in_place(tmp_path: Path) -> None:
         assert words in final, words
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_demo_prints_lines_on_dumb_terminal() -> None:
     with terminal("demo", "--entries", "3000", variables={"TERM": "dumb"}) as shell:
         assert shell.end() == 0

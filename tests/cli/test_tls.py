@@ -14,6 +14,8 @@ from tests.machinery.certificates import Authority
 from tests.machinery.expiring import Files
 from totora import Node
 
+pytestmark = pytest.mark.slow
+
 NODES = "1=127.0.0.1:1"
 
 

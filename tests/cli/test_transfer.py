@@ -12,6 +12,8 @@ from support.ports import free_addresses
 from support.waiting import eventually_in_thread
 from tests.cli.shell import Cluster, running_cluster, started, totora
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
@@ -41,7 +43,6 @@ def test_rejected_transfer_is_reported(cluster: Cluster) -> None:
     assert ended.out == ""
 
 
-@pytest.mark.ci
 def test_transfer_waits_for_a_starting_node(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
         target = cluster.leader()[0] % 3 + 1

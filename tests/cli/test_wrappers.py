@@ -22,7 +22,7 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import running_cluster
 from tests.cli.terminal import Terminal, open_terminal
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 CALLER = sys.executable, "-I", "-S", str(Path(__file__).with_name("caller.py"))
 
@@ -262,7 +262,6 @@ def wrapper_of(name, nodes, loop="uvloop"):
 
 @pytest.mark.parametrize("loop", PROGRAMS)
 @pytest.mark.parametrize("name", WRAPPERS)
-@pytest.mark.sampled("loop")
 def test_command_sees_the_same_as_under_flock_and_timeout(row, name, loop, nodes):
     observe, expected = row
     seen = observe(wrapper_of(name, nodes, loop))

@@ -12,7 +12,7 @@ from tests.deploy.page import FOR_DJANGO, FOR_SQLALCHEMY, REFERENCE, unit_comman
 from tests.machinery.hosts import Network, done, variables_of
 from tests.machinery.pages import Terminal, block
 
-pytestmark = [pytest.mark.ci]
+pytestmark = [pytest.mark.slow]
 if not (os.path.exists("/proc/net/if_inet6") and done(["unshare", "--net", "true"])):
     pytestmark.append(pytest.mark.lacks("network namespaces with IPv6"))
 

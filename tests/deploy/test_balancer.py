@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 RESTARTED = 'grep -qE "^[0-9]+ $target .*(restart-|stop web)" commands'
 """A condition for `probe`: the script has restarted the host that is probed."""

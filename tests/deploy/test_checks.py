@@ -15,6 +15,8 @@ from tests.cli.statuses import status
 from tests.deploy.page import DEPLOY, FOR_DJANGO
 from totora.cli.support.stopping import _why_last_original
 
+pytestmark = pytest.mark.slow
+
 STEPS = ["backup", "check-file", "status"]
 
 
@@ -42,7 +44,6 @@ def test_each_failure_fails_the_unit_and_prevents_no_other_step(tmp_path, failin
     assert (ended.returncode, ended.stdout.split()) == (failing in STEPS, STEPS)
 
 
-@pytest.mark.ci
 def test_night_finds_a_damaged_index_and_a_lost_host(tmp_path):
     site = Site(tmp_path, "Words", 3)
     redefine = "PRAGMA writable_schema = ON; UPDATE sqlite_master SET sql = replace(sql, '{}', '{}')".format

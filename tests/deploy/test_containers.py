@@ -20,7 +20,7 @@ from tests.machinery.pages import block, guide, patched
 from totora.cli.support.exits import MISCONFIGURED
 from totora.types import format_address
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 KUBECTL = r"""
 kubectl() {

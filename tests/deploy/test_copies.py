@@ -17,7 +17,7 @@ from tests.machinery.hosts import done
 from tests.machinery.pages import ROOT, Terminal, block, guide
 from totora.types import format_address
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 PAGE = guide("backup")
 SETTINGS = block(PAGE, "ini", "RESTIC_REPOSITORY")

@@ -11,8 +11,9 @@ from tests.cli.shell import started, totora
 from tests.deploy.page import NEXT_PAGE
 from totora.types import format_address
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.ci
+
 def test_advised_statement_succeeds_once_a_day(tmp_path):
     nodes = "--nodes", f"1={format_address(free_addresses(1)[1])}"
     options = *nodes, "--timeout", str(HANG_S)

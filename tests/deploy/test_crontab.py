@@ -9,7 +9,7 @@ import pytest
 from tests.deploy import real_cron
 from tests.deploy.page import DEPLOY
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 
 def jobs(times):

@@ -99,6 +99,7 @@ esac
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("pods", "evicts"),
     [
@@ -108,10 +109,10 @@ esac
         ("old lost old", False),
         ("lost old agrees", True),
         ("old old old", True),
-        pytest.param("hangs refuses agrees", False, marks=pytest.mark.ci),
-        pytest.param("hangs agrees refuses", True, marks=pytest.mark.ci),
-        pytest.param("hangs-until-stopped refuses agrees", False, marks=pytest.mark.ci),
-        pytest.param("hangs-in-child agrees refuses", True, marks=pytest.mark.ci),
+        ("hangs refuses agrees", False),
+        ("hangs agrees refuses", True),
+        ("hangs-until-stopped refuses agrees", False),
+        ("hangs-in-child agrees refuses", True),
     ],
 )
 def test_update_script_takes_a_refusal_as_final(pods, evicts, tmp_path, monkeypatch):
@@ -192,7 +193,7 @@ def test_manual_gives_the_service_no_file_that_root_executes():
     assert re.findall(r"ch(?:own|mod) (?:-R )?(?!root:)\S+ /(?:etc/totora|opt|srv|usr)", pages) == []
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_promtool_accepts_metrics_and_alerts(tmp_path: Path) -> None:
     promtool = shutil.which("promtool")
     assert promtool is not None, "promtool is on the PATH: .ci/run installs Debian's package prometheus"
@@ -230,7 +231,7 @@ def rule_test(alert, job, nodes):
     return {"interval": "1m", "input_series": series, "promql_expr_test": [check]}
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_alerts_tell_jobs_and_ways_of_being_down_apart(tmp_path):
     """`tests/monitoring/test_alerts.py` has a real fault for each alert."""
     tests = {"rule_files": [str(DEPLOY / "alerts.yaml")], "tests": [rule_test(*each) for each in SITUATIONS]}

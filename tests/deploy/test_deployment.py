@@ -25,7 +25,7 @@ from tests.frameworks.recipe import COUNTING_STATE
 from tests.machinery.hosts import IDS, Network, done
 from tests.machinery.pages import block, guide
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 BACKUP: Final = guide("backup")
 MEMBERS: Final = guide("members")

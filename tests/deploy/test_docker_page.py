@@ -58,6 +58,7 @@ def test_node_has_known_options_and_forms_no_empty_cluster():
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("host", ["10.0.0.2", "172.31.0.2", "192.168.0.2", "100.64.0.2"])
 def test_script_passes_on_its_arguments_and_its_input(host, tmp_path):
     lines = compose(tmp_path, ["2", "exec", "a $b"], host).stdout.splitlines()
@@ -65,6 +66,7 @@ def test_script_passes_on_its_arguments_and_its_input(host, tmp_path):
     assert lines[-5:] == ["exec", "a $b", f"{host}:7000", "node-2.key", "the input"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "host", "words"),
     [

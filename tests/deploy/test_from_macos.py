@@ -4,7 +4,7 @@ import tarfile
 
 import pytest
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 # Unless it is told not to, that tar stores the extended attributes of a file twice: in a member ._NAME, and in a header.
 TAR_OF_MACOS = r"""

@@ -35,6 +35,7 @@ def test_page_and_scripts_name_files_that_exist():
     assert REQUIREMENT.startswith(f"./totora-{__version__}-")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda path: path.name)
 def test_script_has_a_valid_syntax(script):
     shell = "sh" if script.read_text().startswith("#!/bin/sh") else "bash"
@@ -51,6 +52,7 @@ def test_unit_has_a_valid_syntax_and_refers_to_installed_files(unit):
         assert (DEPLOY / "host" / name).exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("environment", "command", "words"),
     [
@@ -103,6 +105,7 @@ def test_slip_is_refused_before_any_host_is_contacted(environment, command, word
     assert not (folder / "contacted").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("script", ["switch.sh", "deploy.sh"])
 def test_unreachable_host_is_named(script, tmp_path):
     folder = shutil.copytree(DEPLOY, tmp_path / "cluster")

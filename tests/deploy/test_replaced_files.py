@@ -4,7 +4,7 @@ import pytest
 
 from tests.deploy.folder_host import configure, install_again, on_host
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 RECORD_SYNCS = r"""
 sync() { for each; do echo "$(stat -c '%i %a' "$each") $(cksum <"$each")=$(realpath "$each")"; done >>ROOT/../synced; }

@@ -8,7 +8,7 @@ import pytest
 from tests.deploy.page import FOR_DJANGO
 from totora.config import checked_nodes
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 BALANCE = "./balance.sh 10.0.0.10 final.db final.db"
 

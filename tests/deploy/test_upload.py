@@ -5,7 +5,7 @@ import tarfile
 
 import pytest
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 UPLOAD = "./upload.sh new ../shop"
 

@@ -10,7 +10,7 @@ from support.waiting import eventually_in_thread
 from tests.deploy.desk import output_of
 from tests.deploy.page import FOR_DJANGO
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 BUILDING = "the node is starting: it reads and checks its data"
 APPLYING = "2 entries are not executed yet"

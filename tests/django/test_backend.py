@@ -9,8 +9,9 @@ import pytest
 
 from tests.django.programs import CLUSTER, ENGINE, run
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.ci
+
 def test_checks_warn_only_of_atomic_requests_with_this_engine():
     plain = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:", "ATOMIC_REQUESTS": True}
     warned = run("call_command('check')", default=ENGINE | {"ATOMIC_REQUESTS": True}, other=plain)
@@ -20,7 +21,6 @@ def test_checks_warn_only_of_atomic_requests_with_this_engine():
     assert "W001" not in run("call_command('check')", default=advised)
 
 
-@pytest.mark.ci
 def test_options_can_ask_for_lease_reads():
     program = """
     from totora import Leased
@@ -30,7 +30,6 @@ def test_options_can_ask_for_lease_reads():
     run(CLUSTER + program, default=ENGINE | {"OPTIONS": {"read": "leased"}})
 
 
-@pytest.mark.ci
 def test_second_alias_is_refused_also_without_the_checks():
     program = """
 with pytest.raises(django.core.management.CommandError, match="totora.E001.*'default' and 'other'"):
@@ -41,7 +40,6 @@ with pytest.raises(django.core.exceptions.ImproperlyConfigured, match="one datab
     run(program, default=ENGINE, other=ENGINE)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(("version", "is_new"), [("3.34.1", False), (sqlite3.sqlite_version, True)])
 def test_features_follow_the_oldest_sqlite_of_the_members(version, is_new):
     program = f"""
@@ -72,7 +70,6 @@ def test_each_use_of_the_local_sqlite_version_by_django_is_known():
     assert used - {"3, 35", "3, 35, 5", "3, 39", "3, 44, 0"} == {only_for_its_tests}
 
 
-@pytest.mark.ci
 def test_connection_works_after_a_commit_with_an_unknown_outcome():
     program = """
     from totora import OutcomeUnknown
@@ -93,7 +90,6 @@ def test_connection_works_after_a_commit_with_an_unknown_outcome():
     run(CLUSTER + program)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(("used_before", "keepdb"), [(False, False), (True, True)])
 def test_only_a_program_that_has_used_the_cluster_gets_it_back_after_its_tests(used_before, keepdb):
     """This process is neither `manage.py test` nor pytest, and its tests declare no database."""
@@ -114,7 +110,6 @@ def test_only_a_program_that_has_used_the_cluster_gets_it_back_after_its_tests(u
     run(CLUSTER + program)
 
 
-@pytest.mark.ci
 def test_pytest_django_leads_to_the_temporary_node_only_while_pytest_runs():
     program = """
     import os, sys
@@ -130,7 +125,6 @@ def test_pytest_django_leads_to_the_temporary_node_only_while_pytest_runs():
     run(CLUSTER + program)
 
 
-@pytest.mark.ci
 def test_deploy_check_informs_of_a_name_and_without_one_a_backup_job_fails():
     program = """
 from django.core.checks import INFO, run_checks

@@ -34,7 +34,8 @@ def db():
         yield db
 
 
-@pytest.mark.ci
+@pytest.mark.required
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "python",
     [pytest.param(sys.executable, id="own"), pytest.param(NEWEST / "python", id="newest", marks=LACKS)],
@@ -62,6 +63,7 @@ def test_no_function_hides_one_of_sqlite():
         assert DECLARED.keys().isdisjoint(name for name, *_ in empty.execute("PRAGMA function_list"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "expression",
     [
@@ -87,6 +89,7 @@ def test_result_is_that_of_django(expression, db):
     assert db.execute("SELECT value FROM results").fetchall() == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", sorted(name for name, each in DECLARED.items() if not isinstance(each, type))
 )
@@ -104,6 +107,7 @@ def test_no_arguments_let_a_function_build_far_more_than_their_size(name):
         tracemalloc.stop()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("statement", ["SELECT ? REGEXP ?", "INSERT INTO results VALUES (? REGEXP ?)"])
 @pytest.mark.parametrize(
     ("pattern", "length"),
@@ -155,6 +159,7 @@ def test_many_small_patterns_stay_compiled_and_large_ones_do_not():
     assert functions._compiled("large{9000}") is not large
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", sorted(name for name, each in DECLARED.items() if isinstance(each, type)))
 def test_aggregate_has_the_result_of_django(name, db):
     text = f"SELECT {name}(column1) FROM (VALUES (7), (3), (11))"
@@ -172,7 +177,7 @@ def test_aggregate_keeps_a_bounded_list(db, monkeypatch):
         db.execute(endless.format("zeroblob(1000)"))
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_many_slow_calls_in_one_row_end_at_the_time_limit(monkeypatch):
     """SQLite notices an interruption only between rows."""
     calls = []
@@ -189,6 +194,7 @@ def test_many_slow_calls_in_one_row_end_at_the_time_limit(monkeypatch):
     assert 0 < len(calls) < 900
 
 
+@pytest.mark.slow
 def test_default_service_is_named_as_the_mistake():
     database = SqlDatabase()
     with Cluster(1, machine=default.SqlDatabase) as cluster:
@@ -204,6 +210,7 @@ def django_file(path, script):
     return path
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "script",
     [
@@ -220,6 +227,7 @@ def test_file_with_a_stored_function_is_refused_in_the_words_of_django(script, t
     assert re.match(r"the (table t|index i): .* cannot use \w+\(\), .* CheckConstraint", problem)
 
 
+@pytest.mark.slow
 def test_file_may_use_functions_in_defaults_views_and_triggers(tmp_path):
     script = """
         CREATE TABLE t (a, b DEFAULT (RAND()));

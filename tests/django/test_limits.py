@@ -4,6 +4,8 @@ import pytest
 
 from tests.django.programs import CLUSTER, run
 
+pytestmark = pytest.mark.slow
+
 PROGRAM = """
     from django.contrib.auth.models import Group
     from django.db.models import F
@@ -36,6 +38,5 @@ PROGRAM = """
 """
 
 
-@pytest.mark.ci
 def test_remedies_for_limits_work():
     run(CLUSTER + PROGRAM)

@@ -15,7 +15,7 @@ from tests.machinery.hosts import NODES, copying_to_hosts, variables_of
 from tests.machinery.pages import block, guide, with_free_ports
 from tests.sqlite.existing import select
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 SIGNING_UP = """
 from django.contrib.auth.models import User

@@ -16,7 +16,7 @@ SERVERS = {
 }
 
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(
@@ -45,6 +45,7 @@ def rows(project, sql):
     return json.loads(project.run(f"python manage.py dbshell -- --json '{sql}'"))["rows"]
 
 
+@pytest.mark.required
 def test_project_works_under_both_servers(project):
     assert "no cluster is configured" in project.run("TOTORA_NODES= python manage.py makemigrations")
     project.run("python use.py")
@@ -56,6 +57,7 @@ def test_project_works_under_both_servers(project):
     assert rows(project, stored) == [["a%,b%,book,async", 3]]
 
 
+@pytest.mark.required
 def test_tests_of_the_project_leave_the_cluster_alone(project, programs):
     shutil.rmtree(project.folder / "shop/migrations")  # Django then creates the tables from the models.
     tables = "CREATE TABLE shop_event (name); CREATE TABLE shop_booking AS SELECT 7 AS guest"

@@ -3,10 +3,10 @@
 import pytest
 
 from tests.django.programs import ENGINE, run
-from tests.machinery.levels import by_level
 from tests.machinery.pages import ROOT
+from tests.machinery.sizes import sized
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 GROUPS = """
 from contextlib import suppress
@@ -44,7 +44,7 @@ import sys
 sys.path.append({str(ROOT)!r})
 from tests.django.blocks import Django
 from tests.sqlite.connections.blocks import compare_all
-compare_all(Django, range({by_level(quick=5, ci=12)}))
+compare_all(Django, range({sized(small=5, large=12)}))
 """)
 
 

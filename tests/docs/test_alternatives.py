@@ -2,10 +2,15 @@
 
 from contextlib import closing
 
+import pytest
+
 from totora import Service
 from totora.sqlite import SqlDatabase
 
+pytestmark = pytest.mark.slow
 
+
+@pytest.mark.required
 def test_trigger_collects_changes_and_built_in_modules_work():
     database = SqlDatabase()
     with Service(machine=database).testing(), closing(database.connect(timeout=60)) as db:

@@ -20,7 +20,7 @@ def test_picture_has_no_time_or_rate_that_could_contradict_the_benchmarks():
     assert re.findall(r"\d(?: m?s\b|/s)", shown()) == []
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_picture_has_the_events_of_the_demo():
     """Their numbers and their order differ between runs."""
     _, *pictured = re.split(" (?=[·✓✗])", shown())

@@ -114,6 +114,7 @@ def compiled(code: str) -> CodeType:
     return code_object
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("code", list(examples()))
 def test_example_of_an_object_runs(code: str) -> None:
     """Each example uses its own node, whose queue contains one job."""
@@ -141,6 +142,8 @@ def test_wrong_value_in_an_example_is_found() -> None:
         exec(compiled("1 + 1    # 3"), {"expect": expect})  # noqa: S102
 
 
+@pytest.mark.slow
+@pytest.mark.required
 def test_each_function_and_method_in_the_reference_has_an_example() -> None:
     """The example is in its docstring, in the docstring of its class, or in a program on the page."""
     missing = []

@@ -11,6 +11,8 @@ from tests.deploy.page import unit_command
 from tests.examples.process import Process
 from tests.machinery.pages import Terminal, block, guide, write_files
 
+pytestmark = pytest.mark.slow
+
 COMMAND = unit_command().removeprefix("/opt/totora/bin/")
 
 
@@ -18,7 +20,6 @@ def identity(name):
     return f"TOTORA_TLS_CA=certs/ca.pem TOTORA_TLS_CERT=certs/{name}.pem TOTORA_TLS_KEY=certs/{name}.key"
 
 
-@pytest.mark.ci
 def test_machine_is_deployed_with_tls_gets_a_new_member_and_is_restored(tmp_path):
     for page in "state-machines", "deployment", "security":
         write_files(tmp_path, page)
@@ -64,7 +65,6 @@ def test_machine_is_deployed_with_tls_gets_a_new_member_and_is_restored(tmp_path
         assert terminal.run("python client.py") == "2\n", "only the write after the backup is lost"
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("fails", [False, True])
 def test_own_program_ends_with_its_node(tmp_path, fails):
     write_files(tmp_path, "three-nodes")

@@ -9,7 +9,7 @@ from support.ports import free_addresses
 from support.waiting import eventually_in_thread
 from tests.machinery.pages import Terminal, block, guide, patched, shape, write_files
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 PYTEST = "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 pytest -W error -p no:cacheprovider"
 

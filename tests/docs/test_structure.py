@@ -62,6 +62,8 @@ def test_addresses_of_moved_sections_lead_to_them(page):
     assert moved <= anchors(page.parent / target)
 
 
+@pytest.mark.slow
+@pytest.mark.required
 def test_no_heading_is_left_only_for_its_address():
     """Such a section is empty, or has only a few words and a link. An anchor keeps the address without a heading."""
     empty = []
@@ -81,6 +83,8 @@ def test_parts_that_contributing_names_exist():
     assert set(re.findall(r'"(.+?)"', named)) <= set(parts)
 
 
+@pytest.mark.slow
+@pytest.mark.required
 def test_links_in_messages_and_scripts_resolve():
     files = [*ROOT.glob("src/**/*.py"), *ROOT.glob("deploy/*.sh"), *ROOT.glob("deploy/*.yaml")]
     links = set(re.findall(r"(docs/[\w/-]+\.md)(?:#([\w-]+))?", "\n".join(map(Path.read_text, files))))

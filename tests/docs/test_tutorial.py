@@ -7,10 +7,11 @@ import pytest
 from support.waiting import eventually_in_thread
 from tests.machinery.pages import Terminal, block, guide, with_free_ports
 
+pytestmark = pytest.mark.slow
+
 PAGE = guide("tutorial")
 
 
-@pytest.mark.ci
 def test_counter_survives_kill_9(tmp_path):
     code = block(PAGE, "py", "class Counter")
     assert len([line for line in code.splitlines() if line.strip()]) <= 20, "a reader types it"

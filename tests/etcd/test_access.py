@@ -25,6 +25,8 @@ from totora.etcd.server.methods import BY_NAME, METHODS, Right
 from totora.etcd.wire.gateway_json import from_json, plain
 from totora.etcd.wire.protobuf import decode, encode
 
+pytestmark = pytest.mark.slow
+
 OWN, SECRET = {"key": "YQ=="}, {"key": "cw=="}
 """The user ann may read and change only the first key. The second one has the lease 7."""
 

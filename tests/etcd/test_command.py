@@ -23,6 +23,8 @@ from tests.cli.shell import LONG_TIMEOUTS
 from tests.etcd.certificates import Authority
 from tests.etcd.snapshot_files import exported, random_store
 
+pytestmark = pytest.mark.slow
+
 KEY = {"key": b64encode(b"color").decode()}
 PUT = KEY | {"value": b64encode(b"blue").decode()}
 

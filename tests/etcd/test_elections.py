@@ -14,6 +14,8 @@ from totora.etcd.wire.auth import Empty
 from totora.etcd.wire.kv import PutRequest
 from totora.etcd.wire.protobuf import encode
 
+pytestmark = pytest.mark.slow
+
 
 def lock(member, lease, name=b"a"):
     return call(member.address, "v3lockpb.Lock/Lock", e.LockRequest(name, lease), e.LockResponse)

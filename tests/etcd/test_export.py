@@ -6,6 +6,8 @@ import asyncio
 import json
 from base64 import b64decode
 
+import pytest
+
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
 from tests.etcd.logins import enable
@@ -20,6 +22,8 @@ from totora.etcd.server import snapshots
 from totora.etcd.server.auth import passwords
 from totora.etcd.wire.cluster import SnapshotRequest, SnapshotResponse
 from totora.objects import Batteries
+
+pytestmark = pytest.mark.slow
 
 
 async def rest_of(stream):

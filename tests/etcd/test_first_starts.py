@@ -27,6 +27,8 @@ from totora.cli.support.exits import Failed, Unusable
 from totora.offline import restoring
 from totora.raft.storage.file_names import is_of_a_node
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = Settings(**TIMEOUTS | {"request_timeout_s": HANG_S})
 OF_TOOLS = (
     "config",

@@ -108,6 +108,7 @@ def test_file_is_read_as_people_save_it(data):
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("data", "expected"),
     [
@@ -130,6 +131,7 @@ def test_invalid_file_is_refused_by_name(data, expected):
         translate(flags_of("--config-file a.yml"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "expected"),
     [

@@ -22,6 +22,7 @@ from totora.types import NodeStatus
 HERE, ELSEWHERE = "127.0.0.1", "127.0.0.9"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("use_uvloop", [False, True])
 @pytest.mark.parametrize(
     ("node_host", "hosts", "flags", "refusal"),

@@ -37,6 +37,7 @@ def quick_hashes(monkeypatch):
     monkeypatch.setattr(passwords, "HASH_N", 2)
 
 
+@pytest.mark.slow
 def test_roles_grant_permissions() -> None:
     async def scenario() -> None:
         async with serving(3) as members:
@@ -78,6 +79,7 @@ async def watch(member: Member, token: str, key: bytes) -> dict[str, Any]:
         return result
 
 
+@pytest.mark.slow
 def test_password_change_invalidates_token() -> None:
     async def scenario() -> None:
         async with serving() as [member]:
@@ -96,6 +98,7 @@ def test_password_change_invalidates_token() -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_passwords_are_not_stored(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with serving(data_dir=tmp_path) as [member]:
@@ -108,6 +111,7 @@ def test_passwords_are_not_stored(tmp_path: Path) -> None:
     assert b"secret" not in stored
 
 
+@pytest.mark.slow
 def test_certificate_names_the_user(tmp_path: Path) -> None:
     async def scenario() -> None:
         authority = Authority(tmp_path / "ca")
@@ -138,6 +142,7 @@ def test_certificate_names_the_user(tmp_path: Path) -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_simultaneous_logins_wait():
     async def scenario():
         async with serving() as [member]:
@@ -179,6 +184,7 @@ def test_cancelled_logins_compute_no_hash(monkeypatch):
     assert hashed == [b"a", b"d"]
 
 
+@pytest.mark.slow
 def test_missing_password_permits_no_login():
     async def scenario():
         async with serving() as [member]:
@@ -198,6 +204,7 @@ def test_missing_password_permits_no_login():
     run(scenario())
 
 
+@pytest.mark.slow
 def test_forms_of_the_token_header():
     async def scenario():
         async with serving() as [member], connected(member.address) as streams:
@@ -215,6 +222,7 @@ def test_forms_of_the_token_header():
     run(scenario())
 
 
+@pytest.mark.slow
 def test_disabling_users_ends_tokens():
     async def scenario():
         async with serving() as [member]:
@@ -228,6 +236,7 @@ def test_disabling_users_ends_tokens():
     run(scenario())
 
 
+@pytest.mark.slow
 def test_stored_data_gives_no_token(tmp_path):
     async def scenario():
         async with serving(data_dir=tmp_path) as [member]:
@@ -254,6 +263,7 @@ def test_stored_data_gives_no_token(tmp_path):
     assert bytes.fromhex(code) not in stored
 
 
+@pytest.mark.slow
 def test_token_lifetime(monkeypatch):
     clock = SimpleNamespace(now_s=10**9)
 
@@ -278,6 +288,7 @@ def test_token_lifetime(monkeypatch):
     run(scenario())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["no use", "password", "deletion", "disabling"])
 def test_use_extends_a_token_as_in_etcd(monkeypatch, end):
     clock = SimpleNamespace(now_s=10**9)
@@ -324,6 +335,7 @@ def test_invalid_lifetime(ttl_s):
         Etcd().listen("127.0.0.1:0", token_ttl_s=ttl_s)
 
 
+@pytest.mark.slow
 def test_python_calls_have_a_user():
     async def scenario():
         async with serving() as [member]:
@@ -339,6 +351,7 @@ def test_python_calls_have_a_user():
     run(scenario())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("caller", ["node", "client"])
 def test_python_calls_have_the_limits_of_the_node(caller):
     async def scenario():
@@ -374,6 +387,7 @@ def test_python_leases_count_against_the_quota(monkeypatch):
     run(scenario())
 
 
+@pytest.mark.slow
 def test_bcrypt_passwords_log_in_at_all_members():
     async def scenario():
         async with serving() as [plain], plain.kv.listen("127.0.0.1:0", bcrypt_cost=4) as address:
@@ -417,6 +431,7 @@ def test_bcrypt_needs_a_valid_cost_and_its_package(monkeypatch):
         run(passwords.Passwords().check("x", stored))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("password", ["süß".encode("latin-1"), b"\xed\xa0\x80", "süß".encode()])
 def test_password_is_any_bytes(password: bytes) -> None:
     async def scenario() -> None:

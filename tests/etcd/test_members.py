@@ -14,6 +14,8 @@ from totora.etcd import Etcd
 from totora.etcd.server import listener
 from totora.etcd.server.members import Members
 
+pytestmark = pytest.mark.slow
+
 
 async def change(member, method, address=None, **body):
     """The answer, or the text of the error."""
@@ -48,7 +50,6 @@ def test_added_voter_is_promoted_after_a_restart(tmp_path):
     run(scenario())
 
 
-@pytest.mark.ci
 def test_added_voter_that_is_demoted_stays_a_learner(monkeypatch):
     """The demotion follows the promotion before any node has removed the record that the member should vote."""
 

@@ -19,6 +19,8 @@ from totora import RaftError
 from totora.etcd.wire import kv
 from totora.etcd.wire.protobuf import encode
 
+pytestmark = pytest.mark.slow
+
 IMPORTED_S = time.time()
 
 

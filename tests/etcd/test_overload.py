@@ -34,7 +34,7 @@ from totora.raft.wire.client import AskMachine, ReadRanges, TakeSnapshot
 from totora.raft.wire.frames import FRAME_BYTES_MAX, frame
 from totora.raft.wire.handshake import encode_handshake
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 VALUE = bytes(1_570_000)
 ALL = {"key": b"\0", "range_end": b"\0"}

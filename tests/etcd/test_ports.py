@@ -15,6 +15,8 @@ from totora import Client, ConfigurationError, Node, RaftError, Settings, Stale,
 from totora.etcd import Etcd
 from totora.objects import Counter
 
+pytestmark = pytest.mark.slow
+
 LONG = Settings(request_timeout_s=HANG_S)
 
 

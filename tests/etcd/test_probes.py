@@ -1,5 +1,7 @@
 """Health checks and metrics on the port for etcd's clients."""
 
+import pytest
+
 from support.ports import free_addresses
 from support.waiting import run
 from tests.etcd.serving import ask, call, serving, subscribed
@@ -7,6 +9,8 @@ from tests.http.clients import Client1, connected
 from totora import Node, Settings
 from totora.etcd import Etcd
 from totora.etcd.wire.health import HealthCheckRequest, HealthCheckResponse, ServingStatus
+
+pytestmark = pytest.mark.slow
 
 PROBES = {
     "/livez": "starting learner voter alone",

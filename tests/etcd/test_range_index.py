@@ -9,6 +9,8 @@ import pytest
 from totora.etcd.server.watching import range_index
 from totora.etcd.server.watching.range_index import NO_END, RangeIndex
 
+pytestmark = pytest.mark.slow
+
 KEYS = [b"", *(bytes((first, second)) for first in b"abc" for second in b"\0xy\xff"), b"b", b"c", b"\xff"]
 
 

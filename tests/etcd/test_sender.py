@@ -18,6 +18,7 @@ from totora.etcd.wire.protobuf import decode, encode
 from totora.etcd.wire.status import EtcdError
 
 
+@pytest.mark.slow
 def test_reads_share_queries_and_get_their_own_answers():
     async def scenario():
         async with serving() as [member], channel(member.address) as client:
@@ -53,6 +54,7 @@ def test_batch_does_not_copy_values_that_it_cannot_return():
     assert answer.code == RESERVE_MORE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 20, 128])
 def test_transaction_waits_for_the_buffer_of_its_connection(count, monkeypatch):
     clients, start = [], sender.Pending.start
@@ -80,6 +82,7 @@ def test_operation_with_two_requests_is_refused():
     run(scenario())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["cancelled", "expired"])
 def test_request_that_stops_waiting_has_no_effect(ending, monkeypatch):
     async def scenario():

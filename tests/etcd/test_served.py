@@ -17,7 +17,7 @@ from support.waiting import eventually, run
 from tests.etcd.recorded import Recorded, recorded
 from tests.etcd.serving import ask, call, serving, subscribed
 from tests.http.clients import Client1, connected
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from totora import Address, Client, ConfigurationError, InvalidRequest
 from totora.etcd import Etcd, EtcdError
 from totora.etcd.wire import kv
@@ -32,6 +32,8 @@ from totora.etcd.wire.cluster import (
     StatusRequest,
     StatusResponse,
 )
+
+pytestmark = pytest.mark.slow
 
 IGNORED = {"cluster_id", "member_id", "raft_term"}
 
@@ -69,7 +71,7 @@ def test_gateway_responses_match_etcd(count: int) -> None:
     async def scenario() -> None:
         async with serving(count) as members:
             leader = await eventually("a leader", lambda: members[0].node.status().leader)
-            await replay(members[leader % count].address, islice(recorded(1), by_level(quick=200, ci=1_500)))
+            await replay(members[leader % count].address, islice(recorded(1), sized(small=200, large=1_500)))
 
     run(scenario())
 
@@ -82,7 +84,7 @@ def test_answers_stay_the_same_after_restarts(tmp_path: Path) -> None:
         requests = recorded(2)
         for part in range(4):
             async with serving(nodes=nodes, data_dir=tmp_path) as members:
-                await replay(members[part % 3].address, islice(requests, by_level(quick=50, ci=400)))
+                await replay(members[part % 3].address, islice(requests, sized(small=50, large=400)))
                 if part % 2:
                     await asyncio.gather(*(member.node.snapshot() for member in members))
 

@@ -52,6 +52,7 @@ def store() -> Store:
     return store
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "request_", "code", "text"),
     [
@@ -97,6 +98,7 @@ def test_invalid_requests_change_nothing(
     assert state(store) == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", ["put", "delete_range", "txn", "range", "grant"])
 @pytest.mark.parametrize("data", [b"\xff", b"\x0a\x05a", b"\x0b", b"\x08" + b"\xff" * 11])
 def test_undecodable_request(store: Store, method: str, data: bytes) -> None:
@@ -137,6 +139,7 @@ def test_query_cannot_change_keys(store: Store) -> None:
     assert state(store) == before
 
 
+@pytest.mark.slow
 def test_query_cannot_change_keys_with_several_requests_in_one_operation(store: Store) -> None:
     before = state(store)
     requests = kv.RangeRequest(b"a"), kv.PutRequest(b"a"), kv.DeleteRangeRequest(b"a"), txn(READ)

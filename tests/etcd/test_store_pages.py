@@ -11,6 +11,8 @@ from totora.etcd.store import Answer, Store, watching
 from totora.etcd.wire import kv
 from totora.etcd.wire.protobuf import decode, encode
 
+pytestmark = pytest.mark.slow
+
 
 def whole_revisions(store, request):
     """The answer of release 23565f5."""

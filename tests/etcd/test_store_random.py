@@ -8,10 +8,12 @@ import pytest
 
 from tests.etcd.recorded import encoded_request, recorded
 from tests.etcd.recorded.requests import restored, state
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
 from totora.errors import NotYet
 from totora.etcd.store import Answer, Store
 from totora.etcd.store.store import COMMANDS, QUERIES
+
+pytestmark = pytest.mark.slow
 
 ENABLE = "auth_enable"
 """Not used, because all later requests would need a user."""
@@ -36,7 +38,7 @@ def damaged(rng: random.Random) -> bytes:
     return bytes(data)
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=6)))
+@pytest.mark.parametrize("seed", marked(range(6), release_from=2))
 def test_damaged_requests_get_an_answer(seed: int) -> None:
     rng, store, replica, codes = random.Random(seed), Store(), Store(), set[int]()
     for number in range(2_000):

@@ -6,21 +6,19 @@ import pytest
 
 from tests.etcd.recorded import FILES, answered, encoded_request, method_of, recorded, run
 from tests.etcd.recorded.requests import restored
-from tests.machinery.levels import by_level
 from totora.etcd.store import Store
 
-SHOWN = FILES[: by_level(quick=1, ci=len(FILES))]
+pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("file", SHOWN)
+@pytest.mark.parametrize("file", FILES)
 def test_responses_match_etcd(file: int) -> None:
     store = Store()
     for request in recorded(file):
         assert answered(request, run(store, request)) == (request.status, request.answer), request
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize("file", SHOWN)
+@pytest.mark.parametrize("file", FILES)
 def test_answers_are_the_same_after_a_snapshot(file: int) -> None:
     """Every 250 requests, another object continues with a snapshot. Its watches see the same history."""
     store = Store()
@@ -30,7 +28,7 @@ def test_answers_are_the_same_after_a_snapshot(file: int) -> None:
         assert answered(request, run(store, request)) == (request.status, request.answer), request
 
 
-@pytest.mark.parametrize("file", SHOWN)
+@pytest.mark.parametrize("file", FILES)
 def test_answers_are_the_same_for_requests_in_parts(file: int) -> None:
     store = Store()
     for upload, request in enumerate(recorded(file)):

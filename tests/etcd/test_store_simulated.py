@@ -10,13 +10,16 @@ from contextlib import suppress
 
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
+from tests.machinery.sizes import sized
 from totora import RaftError, Settings
 from totora.etcd.store import Answer, Store, keys
 from totora.etcd.wire import kv
 from totora.etcd.wire.message import Message
 from totora.etcd.wire.protobuf import encode
 from totora.sim import Cluster
+
+pytestmark = pytest.mark.slow
 
 NAMES = [b"a", b"b", b"c", b"d"]
 LEASES = [1, 2, 3]
@@ -47,13 +50,13 @@ def random_request(rng: random.Random) -> tuple[str, Message]:
     )
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=5)))
+@pytest.mark.parametrize("seed", marked(range(5), release_from=2))
 def test_replicas_stay_equal_under_faults(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(keys, "CHANGES_MAX", 8)
     with Cluster(3, seed=seed, machine=Store, settings=SHORT_LOGS) as cluster:
         store, rng = cluster.start().attach(Store()), cluster.chance
-        cluster.storm(by_level(quick=5, ci=20))
-        for _ in range(by_level(quick=40, ci=100)):
+        cluster.storm(sized(small=5, large=20))
+        for _ in range(sized(small=40, large=100)):
             method, request = random_request(rng)
             with suppress(RaftError):  # There is no majority at the moment.
                 answer: Answer = getattr(store, method).using(timeout_s=1).wait(encode(request))
@@ -68,7 +71,6 @@ def test_replicas_stay_equal_under_faults(seed: int, monkeypatch: pytest.MonkeyP
             assert replica.compacted > 1, "the history is limited"
 
 
-@pytest.mark.ci
 def test_watches_continue_after_a_snapshot() -> None:
     """A node that was disconnected gets a snapshot instead of the log. Its watches miss nothing."""
     with Cluster(3, seed=1, machine=Store, settings=SHORT_LOGS) as cluster:

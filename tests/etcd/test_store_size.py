@@ -9,10 +9,11 @@ import pytest
 from tests.etcd.recorded.requests import put
 from totora.etcd.store import Store
 
+pytestmark = pytest.mark.slow
+
 KEYS, VALUE_BYTES = 20_000, 1_024
 
 
-@pytest.mark.ci
 def test_store_needs_at_most_twice_the_size_of_its_keys_and_values() -> None:
     tracemalloc.start()
     try:

@@ -61,6 +61,7 @@ def store() -> Store:
     return store
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("request_", "may"),
     [
@@ -126,6 +127,7 @@ def test_requests_without_a_user_fail(store: Store) -> None:
     assert state(store) == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "request_", "code", "text"),
     [
@@ -262,6 +264,7 @@ def test_lease_protects_the_keys_of_others(store: Store) -> None:
         assert change(store, method, request, "ann") == (0, "")
 
 
+@pytest.mark.slow
 def test_cached_lease_rights_match_the_keys(store, monkeypatch):
     monkeypatch.setattr(guard, "KEYS_MIN", 1)
     random, seen = Random(1), set()

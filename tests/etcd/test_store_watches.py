@@ -18,6 +18,7 @@ def events(store: Store, after: int, *, prev_kv: bool = True) -> list[kv.Event]:
     return [decode(kv.Event, store.event(change, prev_kv=prev_kv)) for change in store.events(after)]
 
 
+@pytest.mark.slow
 def test_events_are_ordered_and_have_previous_values() -> None:
     store = Store()
     put(store, b"a", b"1")
@@ -90,6 +91,7 @@ def test_watches_never_see_empty_state_during_restore() -> None:
     assert events(other, 2) == events(store, 2)
 
 
+@pytest.mark.slow
 def test_python_watch_needs_little_more_memory_than_its_answer() -> None:
     store = Store()
     for number in range(2_000):

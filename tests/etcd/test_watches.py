@@ -44,6 +44,7 @@ def events_of(response: WatchResponse) -> list[tuple[str, bytes]]:
     return [(event.type.name, event.kv.key) for event in response.events if event.kv is not None]
 
 
+@pytest.mark.slow
 def test_changes_arrive_when_they_happen() -> None:
     async def scenario() -> None:
         async with serving() as [member], subscribed(member.address, "Watch/Watch") as stream:
@@ -72,6 +73,7 @@ def test_changes_arrive_when_they_happen() -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_watch_can_begin_in_the_past_and_in_the_future() -> None:
     async def scenario() -> None:
         async with serving() as [member], subscribed(member.address, "Watch/Watch") as stream:
@@ -94,6 +96,7 @@ def test_watch_can_begin_in_the_past_and_in_the_future() -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_watch_of_compacted_changes_is_cancelled() -> None:
     async def scenario() -> None:
         async with serving() as [member], subscribed(member.address, "Watch/Watch") as stream:
@@ -168,6 +171,7 @@ def test_watches_without_changes_report_their_progress(monkeypatch: pytest.Monke
     run(scenario())
 
 
+@pytest.mark.slow
 def test_large_revision_arrives_in_fragments() -> None:
     async def scenario() -> None:
         async with serving() as [member], subscribed(member.address, "Watch/Watch") as stream:
@@ -182,6 +186,7 @@ def test_large_revision_arrives_in_fragments() -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fragment", [False, True])
 def test_revision_larger_than_the_buffer_cancels_the_watch(fragment, monkeypatch) -> None:
     monkeypatch.setattr(services, "BUFFER_BYTES", 2 << 20)
@@ -207,6 +212,7 @@ def test_revision_larger_than_the_buffer_cancels_the_watch(fragment, monkeypatch
     run(scenario())
 
 
+@pytest.mark.slow
 def test_stalled_client_loses_no_events_and_blocks_no_others() -> None:
     """Its changes wait in the history of the store, not in memory for the connection."""
 
@@ -235,7 +241,7 @@ def test_stalled_client_loses_no_events_and_blocks_no_others() -> None:
     run(scenario())
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_ten_thousand_watches() -> None:
     async def scenario() -> None:
         async with serving() as [member], subscribed(member.address, "Watch/Watch") as stream:
@@ -277,6 +283,7 @@ def test_python_watches_changes() -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_stream_that_needs_a_leader_ends_without_one() -> None:
     async def scenario() -> None:
         async with serving(3) as members:

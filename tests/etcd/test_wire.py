@@ -16,7 +16,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from tests.etcd.recorded import FILES, encoded_request, recorded
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from totora.etcd.wire import auth, cluster, kv
 from totora.etcd.wire.gateway_json import from_json, plain, to_json
 from totora.etcd.wire.message import Field, InvalidMessage, Kind, Message, fields_of
@@ -49,6 +49,7 @@ def test_encodings_match_other_implementations() -> None:
     assert found == set(TYPES.values())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("file", FILES)
 def test_recorded_requests_keep_their_content(file: int) -> None:
     count = 0
@@ -78,7 +79,7 @@ PATHS: Final[dict[type[Message], str]] = {
 # -- any message
 
 SLOW: Final = settings(
-    max_examples=by_level(quick=100, ci=800), deadline=None, suppress_health_check=[HealthCheck.too_slow]
+    max_examples=sized(small=100, large=800), deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )
 
 
@@ -118,6 +119,7 @@ def values(field: Field, depth: int) -> st.SearchStrategy[Any] | None:
     return st.one_of(st.none(), each) if field.is_optional else each
 
 
+@pytest.mark.slow
 @SLOW
 @given(kind=ANY_TYPE, data=st.data())
 def test_any_message_can_be_encoded_and_decoded(kind: type[Message], data: st.DataObject) -> None:
@@ -191,6 +193,7 @@ def test_invalid_text_and_numbers_within_fields_are_refused() -> None:
         decode(kv.WatchCreateRequest, b"\x2a\1\x80")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("levels", [DEPTH_MAX // 2 - 1, DEPTH_MAX, 100_000])
 def test_messages_can_be_nested_to_a_limit(levels: int) -> None:
     binary = b""
@@ -253,7 +256,8 @@ def test_invalid_json_within_other_messages_is_refused(text: bytes, reason: str)
         from_json(kv.TxnRequest, text)
 
 
-@settings(SLOW, max_examples=by_level(quick=200, ci=1_500))
+@pytest.mark.slow
+@settings(SLOW, max_examples=sized(small=200, large=1_500))
 @given(kind=ANY_TYPE, data=st.binary(max_size=40))
 def test_fuzz_protobuf(kind: type[Message], data: bytes) -> None:
     try:
@@ -273,6 +277,7 @@ JSON: Final = st.recursive(
 )
 
 
+@pytest.mark.slow
 @SLOW
 @given(kind=ANY_TYPE, data=st.data())
 def test_fuzz_json(kind: type[Message], data: st.DataObject) -> None:

@@ -13,6 +13,8 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import running_cluster
 from tests.examples.process import Process
 
+pytestmark = pytest.mark.slow
+
 SEATS = 12
 
 
@@ -92,7 +94,6 @@ def book_during_failover(cluster, servers, row):
     return confirmed
 
 
-@pytest.mark.ci
 def test_bookings_and_events_survive_kills(tmp_path):
     with ExitStack() as stack:
         options = ["examples.booking_service:service"]

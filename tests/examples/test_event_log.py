@@ -13,12 +13,13 @@ from support.waiting import eventually_in_thread
 from tests.examples.process import printed, running
 from totora.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 
 def first_index(node) -> int:
     return max((int(line.split()[-1]) for line in node.lines if line.startswith("the log begins")), default=0)
 
 
-@pytest.mark.ci
 def test_consumer_resumes_and_the_log_is_trimmed(tmp_path):
     nodes = "1={}:{}".format(*free_addresses(1)[1])
     items = [f"{number} {'x' * 2_000}" for number in range(200)]

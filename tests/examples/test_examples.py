@@ -12,6 +12,8 @@ from support.waiting import eventually_in_thread
 from tests.cli.shell import running_cluster
 from tests.examples.process import Process, printed, running
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
@@ -34,7 +36,6 @@ def test_killed_worker_is_replaced(served: str, tmp_path: Path) -> None:
             assert 1 <= steps(two)[0] - steps(one)[-1] <= 1 + unprinted
 
 
-@pytest.mark.ci
 def test_jobs_are_done_though_a_worker_is_killed(tmp_path: Path) -> None:
     """On a cluster of its own: a job of a dead worker comes back after its lease."""
     jobs = [f"mail {number}" for number in range(12)]
@@ -52,6 +53,5 @@ def test_jobs_are_done_though_a_worker_is_killed(tmp_path: Path) -> None:
         eventually_in_thread("all jobs are done", done)
 
 
-@pytest.mark.ci
 def test_notebook_runs() -> None:
     assert "{1: 4, 2: 4, 3: 4} now" in printed("examples.notebook")

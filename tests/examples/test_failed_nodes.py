@@ -11,7 +11,7 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.examples.process import Process, printed, running
 from tests.machinery.pages import block, guide, write_files
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("source", ["guide", "example"])

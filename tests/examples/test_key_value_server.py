@@ -12,6 +12,8 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.examples.process import Process
 
+pytestmark = pytest.mark.slow
+
 
 def request(port, method, key="", body=None, headers=()):
     """The status and the body. The request is repeated while the node starts or has no leader."""
@@ -33,7 +35,6 @@ def stop(process):
     assert process.program.wait(HANG_S) == 0, process.lines
 
 
-@pytest.mark.ci
 def test_values_survive_the_kill_of_the_leader(tmp_path):
     free = [port for _, port in free_addresses(6).values()]
     ports = dict(enumerate(free[:3], 1))
@@ -69,7 +70,6 @@ def test_values_survive_the_kill_of_the_leader(tmp_path):
             HTTPConnection("127.0.0.1", port).connect()
 
 
-@pytest.mark.ci
 def test_server_ends_with_its_failed_node(tmp_path):
     node, web = (str(port) for _, port in free_addresses(2).values())
     options = "--id=1", f"--nodes=1=127.0.0.1:{node}", f"--data={tmp_path}", "--ports", web, web, web

@@ -5,7 +5,7 @@ from uuid import UUID
 
 import pytest
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture

@@ -12,6 +12,8 @@ from support.ports import free_addresses
 from support.waiting import eventually_in_thread
 from tests.examples.process import Process
 
+pytestmark = pytest.mark.slow
+
 TICK = re.compile(r"tick index=(?P<index>\d+) node=(?P<node>\d+) token=(?P<token>\d+) pid=(?P<pid>\d+)")
 
 
@@ -33,7 +35,6 @@ def start(nodes, tmp_path):
     return Process(tmp_path / "out", "examples.udp_cluster", str(tmp_path / "data"), "--ports", *ports)
 
 
-@pytest.mark.ci
 def test_another_node_ticks_after_the_leader_is_killed(tmp_path):
     nodes = free_addresses(3)
     cluster = start(nodes, tmp_path)
@@ -62,7 +63,6 @@ def exit_code(cluster):
     return cluster.program.poll()
 
 
-@pytest.mark.ci
 def test_interrupt_of_the_first_process_stops_the_nodes(tmp_path):
     nodes = free_addresses(3)
     cluster = start(nodes, tmp_path)
@@ -75,7 +75,6 @@ def test_interrupt_of_the_first_process_stops_the_nodes(tmp_path):
     assert all(map(is_free, nodes.values()))
 
 
-@pytest.mark.ci
 def test_program_fails_if_its_nodes_cannot_start(tmp_path):
     (tmp_path / "data").touch()
     cluster = start(free_addresses(3), tmp_path)

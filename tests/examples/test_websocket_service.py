@@ -13,6 +13,8 @@ from support.waiting import HANG_S, run
 from tests.examples.process import Process
 from totora import Client, Settings, Unavailable
 
+pytestmark = pytest.mark.slow
+
 TOKEN = "0123456789abcdef" * 2
 
 
@@ -63,7 +65,6 @@ def start(tmp_path, monkeypatch):
         yield start
 
 
-@pytest.mark.ci
 def test_cluster_survives_a_kill_sends_a_snapshot_and_admits_no_stranger(start, monkeypatch):
     nodes = free_addresses(3)
     processes = {id: start(id, nodes) for id in nodes}
@@ -102,7 +103,6 @@ def test_cluster_survives_a_kill_sends_a_snapshot_and_admits_no_stranger(start, 
     assert not [line for each in processes.values() for line in each.lines if "Traceback" in line]
 
 
-@pytest.mark.ci
 def test_client_sends_the_token_only_to_a_certified_host(start, tmp_path, monkeypatch):
     nodes, authority = free_addresses(1), trustme.CA()
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")

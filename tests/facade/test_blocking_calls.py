@@ -13,6 +13,8 @@ from totora.facade import own_io
 from totora.raft.api.portal import Portal
 from totora.raft.client import lender
 
+pytestmark = pytest.mark.slow
+
 PYTHON_CALLS_MAX = 45
 
 

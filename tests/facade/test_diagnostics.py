@@ -36,6 +36,7 @@ def test_embedded_node_logs_the_traceback_of_its_failure(caplog):
     assert "in apply\n    raise MemoryError" in caplog.handler.format(record)
 
 
+@pytest.mark.slow
 def test_simulated_node_shows_the_class_and_the_traceback_of_its_failure():
     class Forgetful(Failing):
         def apply(self, _: str) -> None:
@@ -138,6 +139,7 @@ class OtherPair(NamedTuple):
     count: int
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["command", "result", "query"])
 @pytest.mark.parametrize("union", [Buy | Sell, list[Buy | Sell], Buy | Tagged, Pair | OtherPair])
 def test_refused_union_of_records_names_its_remedy(union, place):

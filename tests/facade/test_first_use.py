@@ -91,6 +91,7 @@ class Stored:
         self.index = index
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("base", [InMemory, Stored])
 @pytest.mark.parametrize(
     ("result", "text"), [(b"data", "a single bytes object"), (["data"], "type str"), (None, "NoneType")]

@@ -20,6 +20,7 @@ from totora.objects import Counter
 from totora.raft.api import portal
 
 
+@pytest.mark.slow
 def test_request_on_another_event_loop_is_an_error_immediately() -> None:
     """Otherwise, the future would never be resolved."""
     nodes = free_addresses(1)
@@ -83,6 +84,7 @@ def test_stopped_event_loop_is_reported(monkeypatch: pytest.MonkeyPatch) -> None
         of_fixture.run(node.stop())
 
 
+@pytest.mark.slow
 def test_opening_a_client_twice_leaves_it_open() -> None:
     nodes, counter = free_addresses(1), Counter()
     with Node(1, nodes, objects=[Counter()]), Client(nodes, objects=[counter]) as client:
@@ -91,6 +93,7 @@ def test_opening_a_client_twice_leaves_it_open() -> None:
         assert counter.add.wait(1) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.parametrize("is_stopped", [False, True])
 def test_closed_loop_leaves_the_directory_and_the_port_free(is_stopped: bool, tmp_path: Path) -> None:

@@ -30,6 +30,8 @@ from totora import (
 from totora.raft.wire import results
 from totora.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 UNSENT = "the command or query succeeded, but its result cannot be sent: "
 RAISED = {
     "TypeError": lambda: TypeError(UNSENT, object()),

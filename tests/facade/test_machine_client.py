@@ -103,6 +103,7 @@ async def cluster(
         yield started
 
 
+@pytest.mark.slow
 def test_results_keep_their_types() -> None:
     async def scenario() -> None:
         nodes = free_addresses(3)
@@ -143,6 +144,7 @@ def test_machine_error_reaches_client() -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_third_party_error_arrives_as_text() -> None:
     class Other(Stock):
         pass
@@ -159,6 +161,7 @@ def test_third_party_error_arrives_as_text() -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_query_waits_after_not_yet() -> None:
     """A query of a client can wait longer than the client's timeout for one node.
 
@@ -185,6 +188,7 @@ def test_query_waits_after_not_yet() -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_retry_gets_the_first_result(tmp_path: Path) -> None:
     """The client loses its node before the response.
 

@@ -20,6 +20,7 @@ class Total:
     def apply(self, amount: int) -> None: ...
 
 
+@pytest.mark.slow
 @ENTRANCES
 @pytest.mark.parametrize(
     "listed",
@@ -75,6 +76,6 @@ assert message_of(Shop, Shop.add, "Shop.add", hints_of(Shop, Shop.add))(5).count
 """
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_service_methods_and_buckets_load_no_classes():
     subprocess.run([sys.executable, "-c", WITHOUT_CLASSES], check=True)

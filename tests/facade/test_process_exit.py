@@ -7,6 +7,8 @@ import pytest
 
 from tests.facade.channels.pairs import script
 
+pytestmark = pytest.mark.slow
+
 PROGRAM = """
 import asyncio, atexit, ctypes, sys, time
 atexit.register(lambda: last_handler())
@@ -35,7 +37,6 @@ libc.__cxa_atexit(libc.sleep, 1, None)
 """
 
 
-@pytest.mark.ci
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="it delays the exit with a function of glibc")
 @pytest.mark.skipif((3, 12) <= sys.version_info < (3, 12, 3), reason="no thread starts in an exit handler")
 def test_open_client_serves_exit_handlers_and_does_not_crash_the_exit(tmp_path):

@@ -25,6 +25,8 @@ from totora import (
 from totora.raft.storage.snapshots import snapshot_name
 from totora.sim.workloads.key_value import Command, Get, KeyValue, Put
 
+pytestmark = pytest.mark.slow
+
 
 class Plain:
     """A state machine without `snapshot`."""

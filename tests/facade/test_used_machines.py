@@ -44,6 +44,7 @@ class Record(msgspec.Struct, Methods):
 KINDS = pytest.mark.parametrize("kind", [Plain, Equal, WithSlots, Record])
 
 
+@pytest.mark.slow
 @KINDS
 @pytest.mark.parametrize("id", [1, 2], ids=["restart", "peer"])
 def test_second_node_warns(kind, id):
@@ -55,6 +56,7 @@ def test_second_node_warns(kind, id):
     assert [each.filename for each in caught] == [__file__]
 
 
+@pytest.mark.slow
 @KINDS
 def test_new_machines_give_no_warning_and_are_freed(kind):
     states = weakref.WeakSet()

@@ -30,6 +30,7 @@ def test_objects_need_no_entry_type() -> None:
         Node(1, free_addresses(1), objects=[Counter()], entry_type=str)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [int, str, bytes])
 def test_type_error_mentions_value(kind: type) -> None:
     value: Any = object()

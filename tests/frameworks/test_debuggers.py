@@ -14,7 +14,7 @@ import pytest
 
 from support.waiting import HANG_S
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 LIMIT_S = 4
 

@@ -25,7 +25,7 @@ USES_SETTINGS = (
 )
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_page_works(tmp_path):
     """The command also calls `timezone.now()`, which the recipe promises to work."""
     (command,) = (line for line in PAGE.splitlines() if line.endswith("manage.py runserver"))
@@ -43,7 +43,7 @@ def test_page_works(tmp_path):
     assert "TIME_ZONE" not in output
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "offset", "warns"),
     [

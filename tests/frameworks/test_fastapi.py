@@ -9,6 +9,8 @@ from support.waiting import eventually_in_thread
 from totora import Node
 from totora.objects import Jobs
 
+pytestmark = pytest.mark.slow
+
 
 @contextmanager
 def web_client():
@@ -77,7 +79,6 @@ def test_invalid_requests_are_refused(client):
         assert client.get("/events", headers={"Last-Event-ID": position}).status_code == 422
 
 
-@pytest.mark.ci
 def test_request_without_majority_has_no_effect(service, monkeypatch):
     """The request waits for its whole timeout."""
     from examples.booking_service import Bookings, Mail, Queue

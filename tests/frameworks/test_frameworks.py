@@ -16,6 +16,8 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import environment
 from tests.examples.process import Process
 
+pytestmark = pytest.mark.slow
+
 PROGRAMS = "tests.frameworks.programs"
 DJANGO = f"{PROGRAMS}.django_service"
 UVICORN = "uvicorn --port {port} --timeout-worker-healthcheck 60"
@@ -56,7 +58,6 @@ def is_listening(address):
         return probe.connect_ex(address) == 0
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("name", SERVERS)
 def test_concurrent_views_share_a_lock(name, tmp_path):
     host, port = free_addresses(1)[1]
@@ -73,7 +74,6 @@ def test_concurrent_views_share_a_lock(name, tmp_path):
             assert sorted(pool.map(get, paths)) == list(range(1, 13))
 
 
-@pytest.mark.ci
 def test_django_command_uses_the_cluster_and_tests_do_not(tmp_path):
     script = f'"$0" -m django test --parallel 2 {PROGRAMS}.django_tests && "$0" -m django visit'
     with running(tmp_path, "sh", "-c", script, sys.executable) as process:
@@ -81,7 +81,6 @@ def test_django_command_uses_the_cluster_and_tests_do_not(tmp_path):
     assert {"Found 4 test(s).", "OK", "visit 1"} <= set(process.lines)
 
 
-@pytest.mark.ci
 def test_celery_prefork_pool(tmp_path):
     words = f"celery --app {PROGRAMS}.celery_tasks worker --pool prefork --concurrency 2 --loglevel info"
     words += " --without-gossip --without-mingle"
@@ -91,7 +90,6 @@ def test_celery_prefork_pool(tmp_path):
         )
 
 
-@pytest.mark.ci
 def test_pytest_asyncio_fixtures_work_or_give_hint(tmp_path: Path) -> None:
     """They work on the loop of their tests; elsewhere the first request is an error."""
     (tmp_path / "pytest.ini").write_text("[pytest]\nasyncio_default_fixture_loop_scope = function\n")

@@ -14,6 +14,8 @@ from freezegun import freeze_time
 
 from totora import Context, NotYet, RaftError, Service, Table, Transactional, command, query
 
+pytestmark = pytest.mark.slow
+
 THEN = datetime(2024, 1, 1, 12, tzinfo=UTC)
 
 
@@ -28,7 +30,6 @@ def price():
     return 1
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("is_frozen_first", [True, False])
 @pytest.mark.parametrize("has_uvloop", [False, True])
 @pytest.mark.parametrize("freeze", [freeze_time, lambda at: time_machine.travel(at, tick=False)])

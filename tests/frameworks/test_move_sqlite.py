@@ -11,6 +11,8 @@ from tests.machinery.hosts import IDS, NODES, Network, copying_to_hosts
 from tests.machinery.pages import block, guide, patched, with_free_ports, write_files
 from tests.sqlite.existing import select
 
+pytestmark = pytest.mark.slow
+
 
 def deploy_migration(hosts, page, load, wait_for_all):
     first = hosts[0]
@@ -31,7 +33,6 @@ def deploy_migration(hosts, page, load, wait_for_all):
     eventually_in_thread("the migration has run", is_migrated)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("has_migration", [False, True], ids=["new", "migrated"])
 def test_service_moves_in_and_leaves_with_equal_rows(has_migration, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)

@@ -12,7 +12,7 @@ from playhouse.migrate import SqliteMigrator
 from totora.sim import Cluster
 from totora.sqlite import SqlDatabase
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 SCHEMA = """
     CREATE TABLE owners (id INTEGER PRIMARY KEY, name TEXT);

@@ -19,6 +19,8 @@ from tests.frameworks.recipe import COUNTING_STATE, COUNTING_URLS, PAGE, PATH
 from tests.machinery.hosts import IDS, NODES, Network, copying_to_hosts, variables_of
 from tests.machinery.pages import block, with_free_ports
 
+pytestmark = pytest.mark.slow
+
 STATE = COUNTING_STATE.replace("import Page, Service,", "import Page, Service, Settings,").replace(
     "bookings, customers)", f"bookings, customers, settings=Settings(request_timeout_s={HANG_S}))"
 )
@@ -115,7 +117,6 @@ def traffic(hosts, counts):
             future.result()
 
 
-@pytest.mark.ci
 def test_no_request_fails_on_hosts_that_stay_up(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     _install, create = block(PAGE, "sh", "startproject").split("\n", 1)

@@ -23,6 +23,7 @@ FIELDS: Final = st.lists(
 )
 
 
+@pytest.mark.slow
 @AT_ANY_SPEED
 @given(requests=st.lists(st.tuples(FIELDS, st.sampled_from([None, 0, 100, 4_096])), max_size=12))
 def test_reader_follows_the_table_of_the_client(
@@ -88,6 +89,7 @@ def test_invalid_blocks_are_refused(block: bytes) -> None:
         HeaderReader().read(block)
 
 
+@pytest.mark.slow
 @AT_ANY_SPEED
 @given(blocks=st.lists(st.binary(max_size=60), max_size=5))
 def test_fuzz_header_blocks(blocks: list[bytes]) -> None:
@@ -100,6 +102,7 @@ def test_fuzz_header_blocks(blocks: list[bytes]) -> None:
         pass
 
 
+@pytest.mark.slow
 @AT_ANY_SPEED
 @given(
     fields=st.lists(st.tuples(st.sampled_from(["X-A", "content-type", "grpc-message"]), VALUES), max_size=5)

@@ -234,6 +234,7 @@ def test_large_response_headers_are_sent_in_several_frames() -> None:
 # -- flow control
 
 
+@pytest.mark.slow
 @AT_ANY_SPEED
 @given(
     initial=st.integers(500, 100_000),
@@ -338,6 +339,7 @@ def test_responses_wait_while_the_connection_is_blocked() -> None:
     assert not connection.has_more
 
 
+@pytest.mark.slow
 def test_receive_window_is_replenished() -> None:
     connection = opened()
     client = h2.connection.H2Connection()
@@ -440,6 +442,7 @@ def test_limits_reset_after_period_or_useful_work() -> None:
     assert not connection.is_closed
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("few_streams")
 @pytest.mark.parametrize("has_ended", [False, True])
 def test_answered_streams_may_be_cancelled(has_ended):
@@ -459,6 +462,7 @@ def test_answered_streams_may_be_cancelled(has_ended):
     assert not connection.is_closed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("code", "data"),
     [
@@ -537,6 +541,7 @@ VALID: Final = st.sampled_from(
 )
 
 
+@pytest.mark.slow
 @AT_ANY_SPEED
 @given(parts=st.lists(st.one_of(FRAMES, VALID, st.binary(max_size=20)), max_size=12))
 def test_fuzz_connection(parts: list[bytes]) -> None:
@@ -553,6 +558,7 @@ def test_fuzz_connection(parts: list[bytes]) -> None:
     assert log.names.count("cancelled") <= started == len(log.exchanges)
 
 
+@pytest.mark.slow
 @AT_ANY_SPEED
 @given(
     parts=st.lists(st.one_of(VALID, FRAMES), max_size=8),

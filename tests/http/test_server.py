@@ -69,6 +69,7 @@ async def serving(handler: Handler, tls: ssl.SSLContext | None = None) -> AsyncG
         await http.close()
 
 
+@pytest.mark.slow
 @LOOPS
 @VERSIONS
 @pytest.mark.parametrize("size", [0, 10, 3_000_000])
@@ -85,6 +86,7 @@ def test_request_gets_its_response(uvloop: bool, client: Client, size: int) -> N
     run_on(uvloop, scenario())
 
 
+@pytest.mark.slow
 @LOOPS
 @VERSIONS
 def test_watch_sends_parts_as_fast_as_the_client_reads(uvloop: bool, client: Client) -> None:
@@ -131,6 +133,7 @@ def test_handler_learns_that_the_client_has_gone(uvloop: bool, client: Client) -
     run_on(uvloop, scenario())
 
 
+@pytest.mark.slow
 @VERSIONS
 def test_error_of_the_handler_is_status_500(client: Client, caplog: pytest.LogCaptureFixture) -> None:
     def handler(exchange: Exchange) -> None:
@@ -234,6 +237,7 @@ def test_close_lets_requests_finish(uvloop: bool, client: Client) -> None:
     run_on(uvloop, scenario())
 
 
+@pytest.mark.slow
 @LOOPS
 @pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "tls"])
 def test_close_waits_for_a_slow_reader(
@@ -294,6 +298,7 @@ def test_close_ends_requests_after_the_grace_period(uvloop: bool) -> None:
 # -- limits
 
 
+@pytest.mark.slow
 @LOOPS
 @pytest.mark.parametrize(
     "data",
@@ -332,6 +337,7 @@ async def established(address):
         yield streams
 
 
+@pytest.mark.slow
 def test_further_connections_are_refused(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -348,6 +354,7 @@ def test_further_connections_are_refused(
     assert [record.message for record in caplog.records] == ["refused an HTTP connection: 2 are open"]
 
 
+@pytest.mark.slow
 def test_process_without_descriptors_accepts_connections_later(caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         with socket.socket() as sock:
@@ -384,6 +391,7 @@ def test_new_connection_replaces_an_idle_one(monkeypatch):
 # -- TLS
 
 
+@pytest.mark.slow
 @LOOPS
 @pytest.mark.parametrize(("client", "protocol"), [(Client1, "http/1.1"), (Client2, "h2")])
 def test_tls_offers_both_versions(uvloop: bool, client: Client, protocol: str, tmp_path: Path) -> None:
@@ -402,6 +410,7 @@ def test_tls_offers_both_versions(uvloop: bool, client: Client, protocol: str, t
     run_on(uvloop, scenario())
 
 
+@pytest.mark.slow
 @LOOPS
 def test_name_in_a_required_certificate_is_the_peer(uvloop: bool, tmp_path: Path) -> None:
     async def scenario() -> None:
@@ -419,6 +428,7 @@ def test_name_in_a_required_certificate_is_the_peer(uvloop: bool, tmp_path: Path
     run_on(uvloop, scenario())
 
 
+@pytest.mark.slow
 @LOOPS
 def test_clients_with_and_without_tls_at_the_wrong_port(
     uvloop: bool, tmp_path: Path, caplog: pytest.LogCaptureFixture

@@ -120,6 +120,7 @@ def test_close_notify_in_both_directions(authority: Authority, sock: socket.sock
     assert other.wire.is_closed
 
 
+@pytest.mark.slow
 @AT_ANY_SPEED
 @given(data=st.binary(min_size=1, max_size=100), greets=st.booleans())
 def test_fuzz_tls_stream(authority: Authority, sock: socket.socket, data: bytes, greets: bool) -> None:

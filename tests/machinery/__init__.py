@@ -1,1 +1,1 @@
-"""The code that chooses, runs and measures the tests, the helpers that many folders share, and their tests."""
+"""The code that chooses and runs the tests, the helpers that many folders share, and their tests."""

@@ -98,12 +98,12 @@ def serve(control: socket.socket) -> Request | None:
 
 
 def report_exits(running: dict[int, socket.socket]) -> None:
-    """Send the exit code and the processor time of each child that has ended."""
+    """Send the exit code of each child that has ended."""
     while running:
-        pid, status, used = os.wait4(-1, os.WNOHANG)
+        pid, status = os.waitpid(-1, os.WNOHANG)
         if not pid:
             break
-        report = b"%d %f\n" % (os.waitstatus_to_exitcode(status), used.ru_utime + used.ru_stime)
+        report = b"%d\n" % os.waitstatus_to_exitcode(status)
         with running.pop(pid) as connection, contextlib.suppress(BrokenPipeError):
             connection.sendall(report)
 

@@ -3,8 +3,7 @@
 pytest's `--last-failed` and `--stepwise` do not suffice. They save their state only when pytest exits, the first
 omits the tests that a run has not reached, and the second needs the tests to run one after the other.
 
-Each line of the file is a JSON object. The first has the seed and the costs, so that each attempt chooses the
-same cases. Each other one is a report of pytest. A test whose lines are lost in a crash just runs again.
+Each line of the file is a report of pytest as JSON. A test whose lines are lost in a crash just runs again.
 """
 
 from __future__ import annotations
@@ -18,9 +17,6 @@ from typing import Any, Final
 
 import pytest
 
-from tests.machinery import costs
-from tests.machinery.selection import rotation_seed
-
 __all__ = ["LEFT_BEHIND", "Journal"]
 
 LEFT_BEHIND: Final = "the tests left behind: "
@@ -30,11 +26,7 @@ _HAS_TESTS: Final = "has_tests"
 
 
 class Journal:
-    """Only the main process uses the file. A worker that replaces a crashed one would read more than the others.
-
-    seed, costs: those of the first attempt.
-    passed: in the main process, the reports of the tests that have passed in earlier attempts.
-    """
+    """Only the main process uses the file. A worker that replaces a crashed one would read more than the others."""
 
     def __init__(self, config: pytest.Config, path: Path) -> None:
         self._config = config
@@ -43,19 +35,14 @@ class Journal:
         self._is_worker = hasattr(config, "workerinput")
         self._outcome: dict[str, Any] = getattr(config, "workeroutput", {})
         self._failed: set[str] = set()
-        self.passed: list[pytest.TestReport] = []
-        self._for_workers = config.workerinput["journal"] if self._is_worker else self._read()
-        self.seed: int = self._for_workers["seed"]
-        self.costs = costs.parse(self._for_workers["costs"])
+        self._passed: set[str] = config.workerinput["passed"] if self._is_worker else self._read()
 
-    def _read(self) -> dict[str, Any]:
+    def _read(self) -> set[str]:
+        """Return the tests that have passed in earlier attempts, and note those that have failed."""
         records = []
         for line in self._path.read_bytes().splitlines() if self._path.exists() else ():
             with suppress(ValueError):  # A crash can leave a part of a line.
                 records.append(json.loads(line))
-        choice = next((record for record in records if "seed" in record), None)
-        if choice is None:
-            self._append(choice := {"seed": rotation_seed(), "costs": costs.format_costs(costs.read())})
         latest: dict[str, list[pytest.TestReport]] = {}
         for report in (pytest.TestReport(**record, keywords={}) for record in records if "nodeid" in record):
             if report.when == "setup":
@@ -65,8 +52,7 @@ class Journal:
                 self._failed.add(report.nodeid)
             if report.when == "teardown" and LEFT_BEHIND in report.longrepr:
                 latest = {test: each for test, each in latest.items() if each[0].process != report.process}
-        self.passed = [report for reports in latest.values() if _has_passed(reports) for report in reports]
-        return {**choice, "passed": {report.nodeid for report in self.passed}}
+        return {test for test, reports in latest.items() if _has_passed(reports)}
 
     def _append(self, record: dict[str, Any]) -> None:
         with self._path.open("a") as file:
@@ -74,21 +60,20 @@ class Journal:
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_configure_node(self, node: Any) -> None:
-        node.workerinput["journal"] = self._for_workers
+        node.workerinput["passed"] = self._passed
 
     @pytest.hookimpl(wrapper=True)
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> Generator[None, object, object]:
-        """Leave out the passed tests after the level has chosen, or else it would choose others in their place."""
+        """Note whether any tests exist before marks deselect some, and then leave out those that have passed."""
         self._outcome[_HAS_TESTS] = bool(items)
         result = yield
-        passed = self._for_workers["passed"]
-        self._config.hook.pytest_deselected(items=[item for item in items if item.nodeid in passed])
-        items[:] = [item for item in items if item.nodeid not in passed]
+        self._config.hook.pytest_deselected(items=[item for item in items if item.nodeid in self._passed])
+        items[:] = [item for item in items if item.nodeid not in self._passed]
         return result
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if not self._is_worker:
-            names = "nodeid", "when", "outcome", "wasxfail", "duration", "user_properties", "location"
+            names = "nodeid", "when", "outcome", "wasxfail", "duration", "location"
             record = {name: getattr(report, name) for name in names if hasattr(report, name)}
             process = self._attempt + getattr(report, "worker_id", "")
             self._append({**record, "longrepr": report.longreprtext, "process": process})
@@ -103,8 +88,8 @@ class Journal:
             session.exitstatus = pytest.ExitCode.OK
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        if passed := self._for_workers["passed"]:
-            terminalreporter.write_line(f"{len(passed):,} tests have passed in earlier attempts")
+        if self._passed:
+            terminalreporter.write_line(f"{len(self._passed):,} tests have passed in earlier attempts")
         if self._failed:
             heading = f"these have failed in an earlier attempt, and {self._path} has their errors:"
             terminalreporter.write_line("\n  ".join([heading, *sorted(self._failed)]), yellow=True, bold=True)

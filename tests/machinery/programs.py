@@ -17,9 +17,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import IO, Any, Final, Protocol
 
-from tests.machinery.levels import level
+from tests.machinery.sizes import is_large
 
-__all__ = ["NEW_INTERPRETERS", "Program", "processor_s", "server_s", "stop_fork_server"]
+__all__ = ["NEW_INTERPRETERS", "Program", "stop_fork_server"]
 
 ROOT: Final = Path(__file__).parents[2]
 
@@ -43,9 +43,9 @@ before a user's module can patch anything, and they pass on the limits and signa
 class NewInterpreters:
     """Decides which programs get a new interpreter. It shows missing imports, and how a process ends.
 
-    At LEVEL=quick, tests with the mark `ci` fork nothing, and other tests fork everything. The other levels fork only
+    At small sizes, tests marked `slow` or `release` fork nothing, and others fork everything. `LARGE=1` forks only
     a command of totora that an earlier test of this process has run with the same options. A repetition within one
-    test does not count, because the fork could overtake the first start. Tests with the mark never fork a command
+    test does not count, because the fork could overtake the first start. Marked tests never fork a command
     with a word of `START_MATTERS`.
     """
 
@@ -59,7 +59,7 @@ class NewInterpreters:
         self._is_marked = is_marked
 
     def is_needed(self, words: Sequence[str]) -> bool:
-        if level() == "quick":
+        if not is_large():
             return self._is_marked
         without_values = (word.partition("=")[0] for word in words)
         names = tuple(word for word in without_values if re.fullmatch(r"[a-z._-]+", word))
@@ -78,7 +78,7 @@ class Program:
 
     words: the arguments of `python`: `-m module`, `-c code` or a file, and then the arguments of the program.
     stdin, stdout, stderr: open files or descriptors. Default: pipes.
-    is_new: whether to use a new interpreter at every level.
+    is_new: whether always to use a new interpreter.
     """
 
     def __init__(
@@ -251,32 +251,13 @@ class _ForkServer:
 _LOCK: Final = threading.Lock()
 _SERVERS: Final[list[_ForkServer]] = []
 """The fork server, which the first program starts. There is at most one."""
-_USED_S: Final[list[float]] = []
-_SERVER_S: Final[list[float]] = []
 
 
 def stop_fork_server() -> None:
     """Stop the fork server if there is one."""
     with _LOCK:
         while _SERVERS:
-            before_s = sum(os.times()[2:4])
             _SERVERS.pop().stop()
-            # The system adds the time of the server and its programs to the time of this process's children.
-            _SERVER_S.append(sum(os.times()[2:4]) - before_s - sum(_USED_S))
-            _USED_S[:] = [-_SERVER_S[-1]]
-
-
-def processor_s() -> float:
-    """Return the processor time of programs that have ended. Add it to the time of this process's children.
-
-    This excludes the time of the fork server itself, which belongs to no test. `server_s` returns that time.
-    """
-    return sum(_USED_S)
-
-
-def server_s() -> float:
-    """Return the processor time of stopped fork servers, which is mostly the import of totora."""
-    return sum(_SERVER_S)
 
 
 class _Forked:
@@ -285,20 +266,18 @@ class _Forked:
     def __init__(self, connection: socket.socket) -> None:
         self._connection = connection
         self._lines = connection.makefile("rb")
-        (pid,) = self._read_report()
-        self.pid = int(pid)
+        self.pid = self._read_report()
 
-    def _read_report(self) -> list[bytes]:
+    def _read_report(self) -> int:
         line = self._lines.readline()
         assert line, "the fork server has ended; its stderr says why"
-        return line.split()
+        return int(line)
 
     def wait(self, timeout: float | None) -> int:
         ready, _, _ = select.select([self._connection], [], [], timeout)
         if not ready:
             raise subprocess.TimeoutExpired(str(self.pid), timeout or 0)
-        code, used_s = self._read_report()
+        code = self._read_report()
         self._lines.close()
         self._connection.close()
-        _USED_S.append(float(used_s))
-        return int(code)
+        return code

@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from support.waiting import HANG_S, eventually_in_thread
-from tests.machinery import costs
 from tests.machinery.cores import usable_cores
 from tests.machinery.programs import ROOT
 from tests.machinery.sample_project import create_project
@@ -19,7 +18,7 @@ from tests.machinery.sample_project import create_project
 SAMPLE = """
 import os, time, pytest
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.release
 
 def fault(name): return name in os.environ["FAULTS"].split()
 
@@ -49,6 +48,9 @@ def test_teardown(): pass
 def test_skip():
     if fault("skip"): pytest.skip()
 
+@pytest.mark.release
+def test_surplus(): assert False
+
 @pytest.mark.alone
 def test_idle(): pass
 """
@@ -71,8 +73,7 @@ class Project:
         (folder / "Makefile").write_text((ROOT / "Makefile").read_text() + OTHER_STEPS)
         (tests / "some/test_sample.py").write_text(SAMPLE)
         (tests / "test_other.py").write_text("def test_other(): pass")
-        (tests / "costs.txt").write_text("some/test_sample.py\n test_search 0 0.0 50 5.0\n")
-        self.journal = folder / "build/test-all/test-LEVEL-all.jsonl"
+        self.journal = folder / "build/test-all/test-parallel.jsonl"
 
     @contextmanager
     def started(self, *words, faults=""):
@@ -104,9 +105,6 @@ class Project:
     def ran(self):
         return set((self.folder / "build/ran").read_text().split())
 
-    def recorded(self):
-        return {each.name for each in costs.parse((self.folder / "tests/costs.txt").read_text())}
-
 
 @pytest.fixture
 def project(tmp_path):
@@ -116,41 +114,39 @@ def project(tmp_path):
     signal.signal(signal.SIGINT, before)
 
 
-@pytest.mark.ci
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("send", "number"), [("killpg", "SIGINT"), ("kill", "SIGTERM"), ("killpg", "SIGKILL")]
 )
-def test_interrupted_run_continues_and_records_both_attempts(project, send, number):
-    words = "RECORD=1", "ONLY=tests/some"
+def test_interrupted_run_continues(project, send, number):
+    words = ["ONLY=tests/some"]
     with project.started(*words, faults="hang") as make:
         eventually_in_thread("a test hangs", lambda: "hang" in project.ran())
         getattr(os, send)(make.pid, signal.Signals[number])
         make.communicate(timeout=HANG_S)
     assert make.returncode != 0
-    assert project.recorded() == {"test_search"}
     with project.journal.open("ab") as file:
         file.write(b'\n{"nodeid": "te\0\0\xff')  # A power failure can leave this.
-    assert "RECORD=1" in project.run(succeeds=False), "other settings would mix two runs"
+    assert "tests/some" in project.run(succeeds=False), "other settings would mix two runs"
     project.run(*words, succeeds=True)
     assert project.ran() == {"hang", "call", "teardown", "skip", "idle"}
-    assert project.recorded() == {f"test_{name}" for name in ("search", "crash", *project.ran())}
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_only_failures_are_repeated(project):
     faults = "call teardown skip crash coverage"
-    output = project.run("RECORD=1", "WORKERS=1", "CONTINUE=0", faults=faults, succeeds=False)
+    output = project.run("WORKERS=1", "CONTINUE=0", faults=faults, succeeds=False)
     assert "without CONTINUE=0" in output, "the same command would discard the results"
-    output = project.run("RECORD=1", "WORKERS=1", succeeds=True)
-    assert project.ran() == {"call", "teardown", "skip", "crash", "coverage"}, "new costs choose no new cases"
+    output = project.run("WORKERS=1", succeeds=True)
+    assert project.ran() == {"call", "teardown", "skip", "crash", "coverage"}
     assert "\n  tests/some/test_sample.py::test_call\n" in output
     assert "make coverage: passed, after a failed attempt" in output
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_run_does_not_succeed_with_results_of_other_files(project):
     project.run(faults="call", succeeds=False)
-    (project.folder / "src/new.py").write_text("# This changes the seed.")
+    (project.folder / "src/new.py").write_text("# A change.")
     assert "src/new.py" in project.run(succeeds=False)
     assert not project.ran()
     assert "no failure is left" in project.run("CONTINUE=1", succeeds=False)
@@ -159,7 +155,7 @@ def test_run_does_not_succeed_with_results_of_other_files(project):
     assert project.ran() >= {"call", "hang", "coverage", "test-django", "idle"}
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_leak_fails_each_attempt_although_another_test_reports_it(project):
     (project.folder / "tests/test_other.py").write_text(
         "import tempfile\ndef test_leak(): tempfile.mkdtemp()\ndef test_last(): pass"
@@ -168,7 +164,7 @@ def test_leak_fails_each_attempt_although_another_test_reports_it(project):
         assert "left behind: file" in project.run("ONLY=tests/test_other.py", workers, succeeds=False)
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_saved_output_and_files_of_an_editor_are_no_changes(project):
     (project.folder / "tests/test_other.py").write_text(
         "def test_other():\n for name in 'nohup.out', 'log.txt', 'src/.a.py.swp': open(name, 'w').close()"
@@ -176,15 +172,16 @@ def test_saved_output_and_files_of_an_editor_are_no_changes(project):
     project.run("ONLY=tests/test_other.py", succeeds=True)
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_run_does_not_succeed_without_its_tests(project):
     assert "tests/missing" in project.run("ONLY=tests/some tests/missing", succeeds=False)
     assert "no tests ran" in project.run("ONLY=tests/released", succeeds=False)
     (project.folder / "tests/test_other.py").write_text("import pytest; pytest.importorskip('missing')")
     for wish in "CONTINUE=0", "CONTINUE=1":
-        assert "make test LEVEL=all: FAILED" in project.run(wish, succeeds=False)
+        assert "make test-parallel: FAILED" in project.run(wish, succeeds=False)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("quota", "cores"), [("max 100", 8), ("250 100", 3), ("900 100", 8), (None, 8)])
 def test_usable_cores_respect_the_quota_of_a_container(tmp_path, monkeypatch, quota, cores):
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: set(range(8)), raising=False)

@@ -27,6 +27,8 @@ def forbidden_imports(path, source):
     return list(filter(re.compile("|".join(rules)).match, imported))
 
 
+@pytest.mark.slow
+@pytest.mark.required
 def test_no_import_of_test_files_benchmarks_or_the_demo():
     found = [
         f"{path.relative_to(TESTS)}: {name}"

@@ -3,6 +3,10 @@
 import re
 from pathlib import Path
 
+import pytest
+
+pytestmark = pytest.mark.slow
+
 TESTS = Path(__file__).parents[1]
 PRIVATE = re.compile(r"(?<!\bself)\._(started\(\)|(runtime|applier|local_machine)\b)")
 

@@ -18,7 +18,7 @@ from tests.machinery.programs import NewInterpreters, Program
     ],
 )
 def test_costly_test_forks_a_repeated_command_unless_its_start_matters(monkeypatch, command, is_forked):
-    monkeypatch.setenv("LEVEL", "all")
+    monkeypatch.setenv("LARGE", "1")
     words = ["-m", "support.long_timeouts", "totora", *command.split()]
     interpreters = NewInterpreters()
     interpreters.begin_test(is_marked=True)
@@ -28,6 +28,7 @@ def test_costly_test_forks_a_repeated_command_unless_its_start_matters(monkeypat
     assert interpreters.is_needed([*words, "--timeout=5"])
 
 
+@pytest.mark.slow
 def test_variable_that_a_test_has_set_reaches_the_interpreter(monkeypatch):
     for path in "/first", "/second":
         monkeypatch.setenv("PYTHONPATH", path)

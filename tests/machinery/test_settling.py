@@ -47,7 +47,7 @@ def test_node_that_does_not_run_is_ignored():
     assert settled_leader({id: status(id, unlinked=3) for id in (1, 2)}, (1, 2)).id == 1
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_transfer_is_repeated_until_its_target_has_restarted(tmp_path):
     addresses = free_addresses(3)
 

@@ -15,6 +15,8 @@ from totora.machines import Objects
 from totora.objects import Queue
 from totora.sim import World
 
+pytestmark = pytest.mark.slow
+
 
 class Shop(Transactional):
     stock: Table[str, int]

@@ -20,6 +20,8 @@ from tests.monitoring.cluster import cluster
 from totora import Address, ConfigurationError, Node, Settings
 from totora.monitoring import Monitor
 
+pytestmark = pytest.mark.slow
+
 
 async def get(address: Address, path: str, *headers: tuple[str, str], method: str = "GET") -> Response:
     async with connected(address) as streams:

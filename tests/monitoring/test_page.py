@@ -15,7 +15,7 @@ from tests.monitoring.cluster import cluster
 from totora import Settings
 from totora.monitoring import Monitor
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 
 def test_page_shows_a_failover(tmp_path: Path) -> None:

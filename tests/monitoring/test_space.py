@@ -16,6 +16,8 @@ from totora.raft.node.health import faults
 from totora.raft.system.machine_directory import disk_usage
 from totora.sqlite import SqlDatabase
 
+pytestmark = pytest.mark.slow
+
 MIB = 1 << 20
 
 

@@ -12,23 +12,22 @@ import statistics
 import sys
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ProcessPoolExecutor, as_completed
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
-from tests.machinery import costs
-from tests.machinery.costs import Function
-from tests.machinery.levels import Level
 from tests.mutants import BUGS, Bug
-from tests.mutants.detectors import DETECTED_MIN, in_make_test, locations
 from tests.mutants.hunt import Catch, hunt, runs_allowed
 from tests.mutants.named_tests import problem_of
 from totora.sim.workers import Workers
 
+DETECTED_MIN: Final = 0.9
+"""The share of the seeded bugs that `make test` must detect."""
+
 
 class Trial(NamedTuple):
-    """A bug and a test that must detect it. functions: all with the name of that test."""
+    """A bug, and the names of tests of which one must detect it."""
 
     bug_name: str
-    functions: Sequence[Function]
+    tests: Sequence[str]
 
 
 def describe(bugs: list[Bug]) -> None:
@@ -39,18 +38,18 @@ def describe(bugs: list[Bug]) -> None:
             print(f"  Random runs rarely find it: {bug.unlikely}")
 
 
-def count_detections(trials: list[Trial], level: Level, jobs: int) -> int:
-    """Run the trials in new processes, because test modules read the level when they are imported."""
-    os.environ["LEVEL"] = level
+def count_detections(trials: list[Trial], jobs: int, *, is_quick: bool) -> int:
+    """Run the trials in new processes, because test modules read their sizes when they are imported."""
+    os.environ["LARGE"] = "0" if is_quick else "1"
     detected = 0
     # The processes of `Workers` are daemons, in which a test could not use `multiprocessing`.
     pool = ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"))
     try:
-        futures = [pool.submit(problem_of, *trial) for trial in trials]
+        futures = [pool.submit(problem_of, *trial, is_quick) for trial in trials]
         for trial, future in zip(trials, futures, strict=True):
             problem = future.result()
             detected += problem is None
-            print(f"{trial.bug_name}: {trial.functions[0].name} {problem or 'detects it'}", flush=True)
+            print(f"{trial.bug_name}: {' or '.join(trial.tests)} {problem or 'detects it'}", flush=True)
     finally:
         pool.shutdown(cancel_futures=True)
     return detected
@@ -58,22 +57,15 @@ def count_detections(trials: list[Trial], level: Level, jobs: int) -> int:
 
 def run_tests(bugs: list[Bug], jobs: int) -> bool:
     """Each named test must fail with its bug."""
-    trials = [Trial(bug.name, locations()[test]) for bug in bugs for test in bug.tests]
-    detected = count_detections(trials, "ci", jobs)
+    trials = [Trial(bug.name, [test]) for bug in bugs for test in bug.tests]
+    detected = count_detections(trials, jobs, is_quick=False)
     print(f"{detected} of {len(trials)} named tests detect their bug")
     return detected == len(trials)
 
 
 def run_quick_tests(bugs: list[Bug], jobs: int) -> bool:
-    """Run each bug's test in `make test` at its small size, at which it may miss what it detects at the large one."""
-    tests = in_make_test(costs.read())
-    trials = []
-    for bug in bugs:
-        if bug.name in tests:
-            trials.append(Trial(bug.name, tests[bug.name]))
-        else:
-            print(f"{bug.name}: make test contains none of its tests", flush=True)
-    detected = count_detections(trials, "quick", jobs)
+    """Run the unmarked cases of the named tests at small sizes, at which they may miss what they detect at large ones."""
+    detected = count_detections([Trial(bug.name, bug.tests) for bug in bugs], jobs, is_quick=True)
     print(f"make test detects {detected} of {len(bugs)} bugs, and must detect {DETECTED_MIN:.0%}")
     return detected >= DETECTED_MIN * len(bugs)
 

@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 import io
+import re
 import tempfile
 from collections.abc import Sequence
 from contextlib import redirect_stdout
+from functools import cache
 from pathlib import Path
 from typing import Final
 
 import pytest
 
-from tests.machinery.costs import Function
-from tests.machinery.levels import level
 from tests.mutants import BUGS, Bug
 from totora.errors import RaftError
 
-__all__ = ["ROOT", "problem_of"]
+__all__ = ["ROOT", "locations", "problem_of"]
 
 ROOT: Final = Path(__file__).parents[2]
 
@@ -46,14 +46,26 @@ class _Plugin:
             raise
 
 
-def problem_of(bug_name: str, tests: Sequence[Function]) -> str | None:
-    """Return why these tests do not detect the bug. None: one of them does."""
+@cache
+def locations() -> dict[str, list[str]]:
+    """Return the arguments for pytest that run the test functions of each name. Several files may use a name."""
+    found: dict[str, list[str]] = {}
+    for path in sorted(ROOT.glob("tests/*/**/test_*.py")):
+        for name in re.findall(r"^(?:async )?def (test_\w+)", path.read_text(), re.MULTILINE):
+            found.setdefault(name, []).append(f"{path}::{name}")
+    return found
+
+
+def problem_of(bug_name: str, tests: Sequence[str], is_quick: bool) -> str | None:
+    """Return why these tests do not detect the bug, or None if one does. is_quick: run only their unmarked cases."""
     plugin = _Plugin(BUGS[bug_name])
-    arguments = [f"{ROOT / 'tests' / file}::{name}" for file, name in tests]
-    if level() == "quick":
-        arguments += ["-m", "not ci"]  # Naming a test would also run its marked cases.
+    arguments = [location for test in tests for location in locations()[test]]
+    if is_quick:
+        arguments += ["-m", "not slow and not release"]
     with tempfile.TemporaryDirectory() as folder, redirect_stdout(io.StringIO()):
         code = pytest.main([*OPTIONS, "--basetemp", folder, *arguments], plugins=[plugin])
+    if code == pytest.ExitCode.NO_TESTS_COLLECTED:
+        return "did not run"
     if plugin.error is None:
         return f"did not fail: pytest ended with {code!r}"
     return None if isinstance(plugin.error, DETECTIONS) else f"crashed: {plugin.error!r}"

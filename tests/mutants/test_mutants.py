@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from contextlib import suppress
@@ -10,13 +11,11 @@ from functools import partial
 
 import pytest
 
-from tests.machinery import costs
 from tests.mutants import AREAS, BUGS, Bug
 from tests.mutants import __main__ as command_line
 from tests.mutants.bug import InvalidPatch
-from tests.mutants.detectors import DETECTED_MIN, in_make_test, locations
 from tests.mutants.hunt import FREQUENT, Catch, hunt
-from tests.mutants.named_tests import ROOT
+from tests.mutants.named_tests import ROOT, locations
 from totora.raft.core import quorum
 
 # A run that ends at a violation leaves coroutines that are never awaited.
@@ -26,7 +25,7 @@ pytestmark = [
 ]
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_command_runs_the_named_tests_of_a_bug():
     command = [sys.executable, "-m", "tests.mutants", "--tests", AREAS["releases"][0].name]
     ended = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
@@ -60,16 +59,35 @@ def test_frequent_bugs_are_searched_for():
     assert all(BUGS[name].violates for name in FREQUENT)
 
 
-def test_make_test_contains_a_named_test_of_most_bugs():
-    missing = BUGS.keys() - in_make_test(costs.read()).keys()
-    assert len(missing) <= (1 - DETECTED_MIN) * len(BUGS), "let these bugs name a cheaper test"
+@pytest.fixture(scope="module")
+def left_out():
+    """The bugs of whose named tests `make test` has no case."""
+    command = [sys.executable, "-m", "pytest", "--collect-only", "-q", "-p", "no:cacheprovider"]
+    unmarked = set(
+        re.findall(
+            r"^tests/\S+?::(test_\w+)", subprocess.check_output(command, cwd=ROOT, text=True), re.MULTILINE
+        )
+    )
+    return {name for name, bug in BUGS.items() if unmarked.isdisjoint(bug.tests)}
 
 
-def test_make_test_contains_a_named_test_of_every_bug_of_the_release_checks():
+@pytest.mark.slow
+@pytest.mark.required
+def test_make_test_contains_a_named_test_of_most_bugs(left_out):
+    assert len(left_out) <= (1 - command_line.DETECTED_MIN) * len(BUGS), (
+        "let these bugs name an unmarked test"
+    )
+
+
+@pytest.mark.slow
+@pytest.mark.required
+def test_make_test_contains_a_named_test_of_every_bug_of_the_release_checks(left_out):
     """Random runs have only one release, so nothing else would notice such a bug."""
-    assert {bug.name for bug in AREAS["releases"]} <= in_make_test(costs.read()).keys()
+    assert not left_out & {bug.name for bug in AREAS["releases"]}
 
 
+@pytest.mark.slow
+@pytest.mark.required
 @pytest.mark.parametrize("bug", BUGS.values(), ids=list(BUGS))
 def test_patch_applies_and_is_checked(bug):
     assert bug.tests
@@ -98,6 +116,8 @@ def test_search_continues_after_a_crash(monkeypatch):
     assert (catch.seed, catch.runs) == (None, 2)
 
 
+@pytest.mark.slow
+@pytest.mark.required
 def test_other_property_does_not_count(monkeypatch):
     name = "vote_not_persisted"
     monkeypatch.setitem(BUGS, name, replace(BUGS[name], violates=["Lease"]))

@@ -28,6 +28,8 @@ from totora.etcd import Etcd, PutRequest
 from totora.facade.machine_api import MachineApi
 from totora.objects import Dict
 
+pytestmark = pytest.mark.slow
+
 
 def record(monkeypatch, kind, *names):
     """Record the first argument and the keyword arguments of the calls of these methods."""

@@ -10,6 +10,8 @@ from totora import Client, Node
 from totora.facade import cleanups
 from totora.objects import Locks, Queue, acquiring
 
+pytestmark = pytest.mark.slow
+
 TTL_S = 3_600
 
 

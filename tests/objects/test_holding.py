@@ -18,6 +18,7 @@ from totora import Client, LeaseLost, Node
 from totora.objects import Dict, Locks, Queue
 
 
+@pytest.mark.slow
 def test_lock_passes_from_node_to_client() -> None:
     async def scenario() -> None:
         addresses = free_addresses(1)
@@ -64,6 +65,7 @@ def test_stop_releases_locks() -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_exit_with_held_lock_gives_no_warning(caplog) -> None:
     """The event loop ends while the lock is held, and there is no warning."""
     locks = Locks()
@@ -106,6 +108,7 @@ async def expect_timeout(step: Callable[[], Awaitable[Any]]) -> None:
             await step()
 
 
+@pytest.mark.slow
 def test_step_that_times_out_does_not_end_an_iteration() -> None:
     async def scenario() -> None:
         flags, locks, jobs = Dict(str, "flags"), Locks(), Queue(str, "jobs")

@@ -15,6 +15,8 @@ from tests.machinery.marks import LEAVES_COROUTINES
 from totora import Node, Settings
 from totora.objects import Barriers, Dict, Locks, Once, Queue
 
+pytestmark = pytest.mark.slow
+
 TTL_S = 3_600
 TRACED = tuple(
     str(source_path(part)) for part in ("objects", "raft/api/portal.py", "state/methods/wrapper.py")
@@ -118,9 +120,7 @@ class Program:
 
 WAYS = [name for name in vars(Program) if not name.startswith("_")]
 CASES = [
-    pytest.param(
-        way, loop, kind, marks=() if (way, kind) == ("lock_block", KeyboardInterrupt) else pytest.mark.ci
-    )
+    (way, loop, kind)
     for way in WAYS
     for loop in (("node", "other") if way.startswith("async") else ("none",))
     for kind in (KeyboardInterrupt, AlarmError)
@@ -141,7 +141,6 @@ def stopping(injector):
 
 @LEAVES_COROUTINES
 @pytest.mark.parametrize(("way", "loop", "kind"), CASES)
-@pytest.mark.sampled("loop")
 def test_exception_at_any_line_leaves_nothing_renewed(way, loop, kind):
     check_all_steps(way, loop, kind, Injector)
     gc.collect()  # An interrupted call may leave a coroutine, which must not warn in a later test.
@@ -149,7 +148,6 @@ def test_exception_at_any_line_leaves_nothing_renewed(way, loop, kind):
 
 @LEAVES_COROUTINES
 @pytest.mark.parametrize(("way", "loop", "kind"), CASES)
-@pytest.mark.sampled("loop")
 def test_exception_after_any_call_leaves_nothing_renewed(way, loop, kind):
     check_all_steps(way, loop, kind, ReturnInjector)
     gc.collect()

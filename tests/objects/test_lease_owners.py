@@ -17,6 +17,8 @@ from totora.classes.objects import Objects
 from totora.objects import Dict, Locks, Queue, holding
 from totora.sim import Cluster
 
+pytestmark = pytest.mark.slow
+
 TTL_S = 3_600
 KINDS = {
     "lock": lambda locks, jobs, name, ttl_s: locks.lock(name, ttl_s=ttl_s).acquire,

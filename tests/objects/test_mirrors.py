@@ -10,6 +10,8 @@ from tests.machinery.nodes import QUICK
 from totora import ConfigurationError, DecodeFailed, Node, Replicated, Service, Settings, command
 from totora.objects import Dict
 
+pytestmark = pytest.mark.slow
+
 
 def test_each_test_cluster_has_its_own_keys():
     shop = Shop()

@@ -30,6 +30,7 @@ def shared(here: Handle, there: Handle) -> Generator[None]:
         yield
 
 
+@pytest.mark.slow
 def test_threads_use_a_dictionary() -> None:
     here, there = Dict(float), Dict(float)
     with shared(here, there):
@@ -43,6 +44,7 @@ def test_threads_use_a_dictionary() -> None:
             assert [next(changes), next(changes)] == [Change(2, "plum", 0.25), Change(3, "pear", 0.75)]
 
 
+@pytest.mark.slow
 def test_threads_use_a_set_and_a_barrier() -> None:
     here, there = Set(str), Set(str)
     with shared(here, there):
@@ -55,6 +57,7 @@ def test_threads_use_a_set_and_a_barrier() -> None:
         assert other.result() is None
 
 
+@pytest.mark.slow
 def test_lock_excludes_other_threads() -> None:
     """Several threads use the same handle, and another process competes for the lock."""
     here, there = Locks(), Locks()
@@ -89,6 +92,7 @@ def test_lock_that_a_fixture_enters_in_another_thread_is_released() -> None:
         assert locks.lock("x").holders.wait() == []
 
 
+@pytest.mark.slow
 def test_thread_learns_that_its_lock_is_lost() -> None:
     """A thread cannot be cancelled. Instead, the next check and the end of the block raise an error."""
     locks = Locks()
@@ -112,6 +116,7 @@ def test_thread_learns_that_its_lock_is_lost() -> None:
     assert steps == ["end", "end"]
 
 
+@pytest.mark.slow
 def test_block_exit_after_stop_reports_lock_loss() -> None:
     locks = Locks()
     with Node(1, free_addresses(1), objects=[locks], settings=QUICK):
@@ -126,6 +131,7 @@ def test_block_exit_after_stop_reports_lock_loss() -> None:
         blocks[1].close()
 
 
+@pytest.mark.slow
 def test_threads_process_jobs() -> None:
     """A failed job is delivered again. A job that cannot be decoded is set aside."""
     here, there = Queue(str), Queue(str)

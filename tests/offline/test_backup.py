@@ -222,6 +222,7 @@ def test_next_backup_removes_leftovers() -> None:
     assert sorted(disk.list()) == sorted({"backup", *mine})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("crash", ["lost", "kept", "torn", "killed"])
 def test_crash_leaves_the_former_backup_or_the_new_one(crash: Crash) -> None:
     """The test crashes before each disk operation. If there was no previous backup, there is none or the complete new one."""
@@ -338,6 +339,7 @@ def test_failed_directory_sync_is_named_and_keeps_only_a_replacement(replace: bo
 # -- damage ----------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_bit_flips_are_detected(at: int) -> None:
     """The error contains the file and the position."""
     disk = MemoryDisk()
@@ -399,6 +401,7 @@ def _restored(at: int, node_id: int = 1, target: MemoryDisk | None = None) -> Me
     return target
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node_id", [1, 9])
 def test_restore_keeps_entries_sessions_and_state(at: int, node_id: int) -> None:
     """The cluster has the user entries, the sessions and the state of the state machine, but no data about the

@@ -14,7 +14,7 @@ from totora.player import Note, make_page
 from totora.trace.check import check_trace
 from totora.trace.records import BatchRef, Header, Started, dump_record
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module")

@@ -14,6 +14,8 @@ from tests.player.runs import data_of
 from tests.sim.plugin.runs import Run, printed, run
 from totora.trace.check import check_trace
 
+pytestmark = pytest.mark.slow
+
 pytest_plugins = ["pytester"]
 
 __all__ = ["run"]
@@ -53,7 +55,6 @@ def test_replay_that_fails_writes_the_page_beside_its_trace(tmp_path: Path) -> N
     assert BROKEN in last_text(tmp_path / "run.html")
 
 
-@pytest.mark.ci
 def test_campaign_writes_the_page_of_the_reduced_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("totora.cli.simulate.runs.Workers", InThreads)
     with seeded_bug():

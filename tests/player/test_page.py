@@ -26,6 +26,7 @@ def texts_of(data: dict[str, list[int]], *, column: str = "short") -> list[str]:
     return [str(texts[number]) for number in data[column]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CAPTIONS)
 def test_code_of_each_rule_exists(name: str) -> None:
     """The page names a module and a function for each rule. They are in the source."""
@@ -39,6 +40,7 @@ def test_each_explanation_is_one_sentence() -> None:
     assert [name for name, why in sentences.items() if ". " in why or not why.endswith(".")] == []
 
 
+@pytest.mark.slow
 def test_lost_late_and_duplicate_messages_are_distinguished() -> None:
     """Datagrams are lost, delayed and duplicated. Most of them arrive normally."""
     records: list[Record] = []
@@ -88,6 +90,7 @@ def test_election_and_an_entry_are_explained() -> None:
     assert set(data["messages"]["fate"]) == {0}
 
 
+@pytest.mark.slow
 def test_recorded_partition_is_shown_from_its_beginning_to_its_end() -> None:
     """A follower sends little, so lost messages would not show the whole time. Notes before and after are outside of it."""
     recording = Recording()
@@ -110,6 +113,7 @@ def test_recorded_partition_is_shown_from_its_beginning_to_its_end() -> None:
     assert before < first < begins < ends <= last < after
 
 
+@pytest.mark.slow
 def test_partition_is_found_in_the_lost_messages() -> None:
     """Traces of other implementations may not record the state of the network."""
     records: list[Record] = []
@@ -149,6 +153,7 @@ def test_joiners_count_as_nodes(tmp_path):
         assert "of 5 nodes" in invoke(command, str(trace)).stdout
 
 
+@pytest.mark.slow
 def test_replay_writes_the_page_and_names_the_violation(tmp_path: Path) -> None:
     trace = tmp_path / "run.jsonl"
     trace.write_bytes(b"\n".join(trace_with_a_violation()))

@@ -6,12 +6,15 @@ import re
 from pathlib import Path
 from typing import Final
 
+import pytest
+
 from docs.runs import RUNS, page_of
 from tests.player.runs import data_of
 
 PAGE: Final = Path(__file__).parents[2] / "docs" / "guide" / "raft-by-watching.md"
 
 
+@pytest.mark.slow
 def test_figure_8_shows_why_the_old_entry_is_not_committed() -> None:
     """An entry of an old term is on a majority. The leader does not commit it, and another entry replaces it."""
     data = data_of(page_of(RUNS["figure-8"]))

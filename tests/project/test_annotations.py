@@ -10,6 +10,8 @@ import pytest
 
 from totora.ports import Observer
 
+pytestmark = pytest.mark.slow
+
 REFERENCE = Path(__file__).parents[2] / "docs/reference.md"
 MODULES = sorted(
     {
@@ -35,6 +37,7 @@ def public_functions(module):
                 yield function
 
 
+@pytest.mark.required
 @pytest.mark.parametrize("module", MODULES)
 def test_annotations_of_public_callables_resolve(module):
     functions = set(public_functions(import_module(module)))

@@ -62,6 +62,8 @@ def references(text):
     return re.findall(r"`([\w/]+(?:/|(?:\.\w+)+))`", text)
 
 
+@pytest.mark.slow
+@pytest.mark.required
 @pytest.mark.parametrize(
     "reference", ["raft/core/", "ports.py", "raft.core", "raft.core.raft.Raft.step", "Raft.step"]
 )
@@ -72,10 +74,14 @@ def test_wrong_reference_is_noticed(reference):
     assert not exists(f"{reference}x")
 
 
+@pytest.mark.slow
+@pytest.mark.required
 def test_references_of_the_overview_exist():
     assert [name for name in references(read(OVERVIEW)) if not exists(name)] == []
 
 
+@pytest.mark.slow
+@pytest.mark.required
 def test_reading_path_exists_and_has_the_stated_length():
     lines = 0
     for file, names in re.findall(r"^\| \d+ \| `(.+?)` \|(.+?)\|", read(OVERVIEW), re.MULTILINE):
@@ -120,6 +126,8 @@ def test_description_names_only_what_its_module_contains():
     assert wrong == []
 
 
+@pytest.mark.slow
+@pytest.mark.required
 def test_pages_that_the_source_names_exist():
     named = {page for path in SOURCE.rglob("*.py") for page in re.findall(r"\bdocs/[\w/-]+\.md", read(path))}
     assert named

@@ -37,6 +37,8 @@ def test_states_extend_only_the_documented_classes(classes):
     assert bases == {*BASES, Admits, Executes}  # The last two are protocols without code.
 
 
+@pytest.mark.slow
+@pytest.mark.required
 @pytest.mark.parametrize("base", BASES)
 def test_subclass_shares_no_private_name_with_the_log(classes, base):
     subclasses = [each for each in classes if base in each.__mro__]

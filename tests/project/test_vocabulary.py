@@ -55,6 +55,8 @@ def identifiers(source: str) -> Iterator[str]:
         yield from filter(None, map(vars(node).get, ("id", "attr", "arg", "name", "asname")))
 
 
+@pytest.mark.slow
+@pytest.mark.required
 def test_identifiers_use_standard_terms() -> None:
     paths = [path for top in ("src", "bench", "support", "tests") for path in (ROOT / top).rglob("*.py")]
     sources = {path.relative_to(ROOT).as_posix(): path.read_text("utf-8") for path in paths}
@@ -118,6 +120,8 @@ def texts_with_short_words(source: str) -> list[str]:
     return [text for text in texts if SHORT_WORD.search(re.sub("|".join(ALLOWED_PHRASES), "", text))]
 
 
+@pytest.mark.slow
+@pytest.mark.required
 def test_texts_for_users_use_standard_terms() -> None:
     found = [
         f"{path.relative_to(SOURCE)}: {text}"

@@ -22,12 +22,12 @@ def test_named_limits_exist():
     assert all(map(resolve_name, LIMITS))
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["log", "memory", "sqlite"])
 def test_nothing_grows_without_a_limit(kind, tmp_path):
     assert growing(kind, tmp_path) == []
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_leak_of_closed_connections_is_found(tmp_path):
     assert any(name.startswith("ClientBuffers.") for name in growing("log", tmp_path, "leak"))

@@ -29,7 +29,7 @@ from totora.sim.world import Host
 from totora.sqlite import store
 from totora.state.apply.machine_state import MachineState
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 AT_LEADER = "Only the leader executes a command, and the others store its changes."
 ONLY_RESULTS = "Equal states may have different snapshots, so only results are compared."

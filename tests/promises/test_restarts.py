@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 import pytest
 
+from tests.machinery.marks import marked
 from tests.promises.kinds import KINDS, MEMORY, VARYING_SNAPSHOTS, Kind
 from tests.promises.outcomes import judge, look
 from tests.promises.site import Site
@@ -242,16 +243,16 @@ class Run:
         return {fields["node"] for event in events for fields in self.site.logged(event)}
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", marked(range(10), release_from=1))
 @pytest.mark.parametrize("edit", EDITS)
 @pytest.mark.parametrize("machine", MACHINES)
 def test_generated_restarts_change_no_data_silently(machine, edit, seed, tmp_path, monkeypatch):
     Run(generate(machine, edit, seed), seed, tmp_path, monkeypatch)
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", marked(range(10), release_from=1))
 @pytest.mark.parametrize("machine", ["memory", "varying_snapshots", "sqlite"])
 def test_generated_restarts_keep_the_only_original_state(machine, seed, tmp_path, monkeypatch):
     Run(generate_hard(machine, seed), seed, tmp_path, monkeypatch)
@@ -269,16 +270,19 @@ def test_killed_node_that_leads_takes_the_state_of_the_others(is_young, tmp_path
     pytest.fail("the killed node has won no election")
 
 
+@pytest.mark.slow
 def test_two_killed_nodes_without_a_checkpoint_do_not_confirm_each_other(tmp_path, monkeypatch):
     plan = Restart("memory", "effect", {1: "kill", 3: "stop", 2: "kill"}, order=(1, 3, 2), is_young=True)
     assert Run(plan, 7, tmp_path, monkeypatch).totals == {TOTAL}
 
 
+@pytest.mark.slow
 def test_killed_majority_waits_for_a_member_that_starts_a_moment_later(tmp_path, monkeypatch):
     plan = Restart("memory", "effect", {1: "kill", 2: "kill", 3: "stop"}, pause_s=1)
     assert Run(plan, 1, tmp_path, monkeypatch).totals == {TOTAL}
 
 
+@pytest.mark.slow
 def test_starting_the_stopped_node_first_keeps_its_state_under_load(tmp_path, monkeypatch):
     plan = Restart(
         "memory", "effect", {1: "kill", 2: "kill", 3: "stop"}, (3, 1, 2), pause_s=1, has_calls=True
@@ -292,8 +296,8 @@ class RunWithTwoReleases(Run):
         await super()._start(id)
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", marked(range(4), release_from=2))
 @pytest.mark.parametrize("run", [Run, RunWithTwoReleases])
 def test_edited_replays_that_agree_take_the_only_original_state(run, seed, tmp_path, monkeypatch):
     plan = Restart("memory", "effect", {1: "kill", 2: "kill", 3: "stop"}, (3, 1, 2), pause_s=0.1)
@@ -319,6 +323,7 @@ def delay_replay(monkeypatch):
     monkeypatch.setattr(ReplayJudge, "replaying", replay_slowly)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("delay", "is_young"), [(delay_checksums, False), (delay_checksums, True), (delay_replay, False)]
 )
@@ -340,16 +345,19 @@ def test_all_nodes_warn_of_a_replay_that_nothing_confirms(machine, tmp_path, mon
     assert run.totals == {610}
 
 
+@pytest.mark.slow
 def test_harmless_edit_that_a_member_confirms_needs_no_copy(tmp_path, monkeypatch):
     run = Run(Restart("memory", "harmless", {1: "kill", 2: "stop", 3: "kill"}), 1, tmp_path, monkeypatch)
     assert not run.nodes_that_logged("replay_unverified", "repaired")
 
 
+@pytest.mark.slow
 def test_replay_on_disk_is_reported_until_it_is_repaired(tmp_path, monkeypatch):
     plan = Restart("sqlite", "effect", {3: "kill", 2: "cancel", 1: "stop"}, (2, 1, 3), pause_s=1, idle_s=0)
     assert 3 in Run(plan, 12, tmp_path, monkeypatch).nodes_that_logged("repaired")
 
 
+@pytest.mark.slow
 def test_cancelled_nodes_save_their_state(tmp_path, monkeypatch):
     plan = Restart("memory", "effect", dict.fromkeys((1, 2, 3), "cancel"))
     assert Run(plan, 1, tmp_path, monkeypatch).totals == {TOTAL}

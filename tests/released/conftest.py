@@ -7,12 +7,26 @@ from pathlib import Path
 
 import pytest
 
+from tests.machinery.marks import is_marked
 from tests.released.release import RELEASES, programs
 
 
-@pytest.fixture(params=[*(pytest.param(name, marks=pytest.mark.ci) for name in RELEASES[:-1]), RELEASES[-1]])
+def pytest_itemcollected(item):
+    """Let CI open the data of all releases, and run the programs of the latest. Those of the others wait for a release.
+
+    These marks follow from the commit in the name of a case, so that a new release needs no edits of the tests.
+    """
+    if item.path.parent.name == "stored" or RELEASES[-1] in item.name or item.get_closest_marker("required"):
+        item.add_marker(pytest.mark.required)
+    elif is_marked(item) and any(name in item.name for name in RELEASES):
+        item.add_marker(pytest.mark.release)
+
+
+@pytest.fixture(
+    params=[*(pytest.param(name, marks=pytest.mark.slow) for name in RELEASES[:-1]), RELEASES[-1]]
+)
 def release(request):
-    """The commit of a release. The quick level tests only the latest one."""
+    """The commit of a release. `make test` tries at most the latest one."""
     return request.param
 
 

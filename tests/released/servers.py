@@ -18,7 +18,7 @@ from tests.released.release import RELEASES
 from totora.types import format_address
 
 EVERY_KEY = {"key": "AA==", "range_end": "AA=="}
-SERVING = [*(pytest.param(name, marks=pytest.mark.ci) for name in RELEASES[1:-1]), RELEASES[-1]]
+SERVING = [*(pytest.param(name, marks=pytest.mark.slow) for name in RELEASES[1:-1]), RELEASES[-1]]
 """The values of `release`. The first release has no server for etcd's API."""
 
 

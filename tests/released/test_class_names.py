@@ -62,7 +62,7 @@ def encodable_classes():
     return found
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_each_class_has_its_released_name_or_a_fixed_one():
     classes = encodable_classes()
     named = {encoded_name(kind): kind for kind in classes}

@@ -14,6 +14,8 @@ from tests.released.release import NODE, python
 from totora import Client, Settings
 from totora.sqlite import SqlDatabase
 
+pytestmark = pytest.mark.slow
+
 RECURSE = "INSERT INTO steps VALUES (3)"
 SCRIPT = """
     PRAGMA foreign_keys = ON; PRAGMA legacy_alter_table = ON; PRAGMA recursive_triggers = ON;
@@ -32,7 +34,6 @@ db.execute("PRAGMA foreign_keys = ON").execute({RECURSE!r}).execute({RECURSE!r})
 """Its first write is a transaction, and the second one a single command."""
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("release", ["024f6a9", "15bb28a"])
 def test_old_follower_repeats_the_pragmas_and_old_leader_refuses_them_early(release, package, tmp_path):
     old, new, addresses, database = 1, 2, free_addresses(2), SqlDatabase()

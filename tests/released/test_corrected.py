@@ -13,7 +13,7 @@ from tests.released.release import python
 from tests.released.shelves import ROOT
 from totora.rules import RULES
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 
 class Site:

@@ -8,6 +8,8 @@ from tests.released.release import python, since
 from totora import Node, Settings
 from totora.types import format_address
 
+pytestmark = pytest.mark.slow
+
 PROGRAM = """
 import sys
 from totora import Client, Table, Transactional, command
@@ -47,7 +49,6 @@ if __name__ == "__main__":
 """
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("release", since("3341ce1"))
 def test_earlier_client_gets_outcomes_and_reads_the_calls(package, tmp_path):
     (tmp_path / "ledger.py").write_text(PROGRAM)

@@ -5,7 +5,7 @@ import pytest
 from tests.released.exports import Export
 from tests.released.release import since
 
-pytestmark = [pytest.mark.ci, pytest.mark.parametrize("release", since("3341ce1"))]
+pytestmark = [pytest.mark.slow, pytest.mark.parametrize("release", since("3341ce1"))]
 
 
 def test_current_client_exports_and_edits_a_released_node(release, released, package, tmp_path):

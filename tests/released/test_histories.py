@@ -10,7 +10,7 @@ from tests.machinery.simulated.releases import logged
 from tests.released.histories import ALL, HISTORIES
 from tests.released.release import python
 
-pytestmark = [pytest.mark.ci, pytest.mark.parametrize("release", ["677a92c"])]
+pytestmark = [pytest.mark.slow, pytest.mark.parametrize("release", ["677a92c"])]
 
 
 def upgrade(name, package, path, scenario):

@@ -10,7 +10,7 @@ from support.waiting import eventually_in_thread
 from tests.released.release import python, since
 from tests.released.shelves import Shelf, states
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 
 class Forum(Shelf):

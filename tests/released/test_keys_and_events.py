@@ -7,7 +7,7 @@ import pytest
 from support.ports import free_addresses
 from tests.released.release import python
 
-pytestmark = [pytest.mark.ci, pytest.mark.parametrize("release", ["3016b68"])]
+pytestmark = [pytest.mark.slow, pytest.mark.parametrize("release", ["3016b68"])]
 
 PROGRAM = r"""
 import json, logging, sys

@@ -12,6 +12,8 @@ from tests.released.release import NODE, RULES_OF, python, since
 from totora import Client, Settings
 from totora.sqlite import SqlDatabase
 
+pytestmark = pytest.mark.slow
+
 CLIENT = f"""
 import os, sqlite3, sys
 os.environ["TOTORA_NODES"] = sys.argv[1]
@@ -27,7 +29,6 @@ db.commit()
 """
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("release", [each for each in since("f55f6d5") if RULES_OF[each] < 13])
 def test_large_result_is_whole_or_refused_in_a_mixed_cluster(release, package, tmp_path):
     def outcomes(source, node):

@@ -3,11 +3,15 @@
 import asyncio
 import inspect
 
+import pytest
+
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
 from tests.released.release import python
 from tests.released.stock import Objects
 from totora import Node, Settings
+
+pytestmark = pytest.mark.slow
 
 READER = """
 import asyncio, sys

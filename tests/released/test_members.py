@@ -12,6 +12,8 @@ from tests.machinery.programs import Program
 from tests.released.release import python
 from totora import AlreadyInEffect, ChangeFailed, Node, Settings
 
+pytestmark = pytest.mark.slow
+
 LEADER = """
 import signal, sys
 from totora import Node, Settings
@@ -30,7 +32,6 @@ with Client({{2: {address}}}) as client:
 """
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("release", ["fb31886"])
 def test_earlier_leader_repeats_changes_and_refuses_new_ones(package, tmp_path):
     nodes = free_addresses(2)

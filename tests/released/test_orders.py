@@ -8,6 +8,8 @@ from support.waiting import eventually_in_thread
 from tests.released.release import since
 from tests.released.rolling import Process, Site
 
+pytestmark = pytest.mark.slow
+
 STEPS = ["confirmed", "placed", "shipped"]
 
 
@@ -56,7 +58,6 @@ class Orders(Site):
             client.get("resume")
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("release", since("3341ce1"))
 def test_transactional_program_is_upgraded_and_one_node_goes_back(release, package, tmp_path):
     with ExitStack() as stack:

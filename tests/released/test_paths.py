@@ -20,6 +20,8 @@ def works(path):
     return True
 
 
+@pytest.mark.slow
+@pytest.mark.required
 def test_shown_import_paths_work():
     """One case covers all releases, because they share most paths."""
     shown = [(HERE / release / "paths.txt").read_text().split() for release in RELEASES]
@@ -43,7 +45,8 @@ def test_broken_path_is_detected():
     }
 
 
-@pytest.mark.ci
+@pytest.mark.required
+@pytest.mark.slow
 @pytest.mark.parametrize("module", ["totora", "totora.testing.maelstrom", "totora.testing.maelstrom_harness"])
 def test_shown_modules_run(module, tmp_path):
     """The manual has shown them with `python -m`, for which it is not enough that they can be imported."""

@@ -14,6 +14,8 @@ from tests.released.release import NODE, python
 from totora import Client, Settings
 from totora.sqlite import SqlDatabase
 
+pytestmark = pytest.mark.slow
+
 CLIENT = """
 import os, sqlite3, sys
 os.environ["TOTORA_NODES"] = sys.argv[1]
@@ -30,7 +32,6 @@ except sqlite3.OperationalError as error:
 """Each of its writers must get past a paused one. With the rules of 0.11.0, that would take longer than this test may."""
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("release", ["024f6a9"])
 def test_pause_gives_way_as_before_if_a_client_or_the_leader_is_older(release, package, tmp_path):
     old, new, addresses, database = 1, 2, free_addresses(2), SqlDatabase()

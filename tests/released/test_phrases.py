@@ -51,6 +51,7 @@ def sentences_in(file):
     return search(ast.parse(source_path(file).read_text()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("phrase", OF_NODES + OF_COMMANDS, ids=lambda each: each.words)
 def test_released_phrase_stays_and_is_understood_without_a_reason(phrase):
     found = [each for each in sentences_in(phrase.file) if re.search(phrase.pattern or phrase.words, each)]
@@ -79,7 +80,7 @@ def test_every_phrase_of_the_table_is_pinned():
     assert {each.reason for each in OF_NODES} | {Reason.RESULT_LOST} == set(EARLIER_PHRASES)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_decisions_hold_with_other_sentences(tmp_path):
     # Without --assert=plain, pytest would load totora with a loader of its own, because totora has a plugin.
     options = (

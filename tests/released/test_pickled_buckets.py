@@ -4,6 +4,8 @@ import pytest
 
 from tests.released.release import python
 
+pytestmark = pytest.mark.slow
+
 PROGRAM = """
 import pickle
 from pathlib import Path
@@ -21,7 +23,6 @@ print(state["starts"])
 """
 
 
-@pytest.mark.ci
 def test_pickled_buckets_are_restored_in_both_directions(package, tmp_path):
     starts = [int(python("-c", PROGRAM, cwd=tmp_path, source=each)) for each in (package, None, package)]
     assert starts == [1, 2, 3]

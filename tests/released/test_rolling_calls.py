@@ -13,6 +13,8 @@ from totora import Client, NodeStatus, __version__
 from totora.rules import RULES
 from totora.types import format_address
 
+pytestmark = pytest.mark.slow
+
 PROGRAM = f"""
 import itertools, pathlib, sys, time
 from dataclasses import dataclass
@@ -77,7 +79,6 @@ else:
 """
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("leader_first", [True, False], ids=["leader first", "leader last"])
 @pytest.mark.parametrize("release", since("677a92c"))
 def test_rolling_upgrade_serves_old_and_new_clients(release, package, leader_first, tmp_path):

@@ -13,8 +13,9 @@ from support.ports import free_addresses
 from support.waiting import eventually_in_thread
 from tests.released.shelves import Shelf, states
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.ci
+
 @pytest.mark.parametrize("release", ["55eaf35"])
 def test_replicas_agree_at_each_upgrade_step(package: Path, tmp_path: Path) -> None:
     """Commands call other commands without `.direct`, and the later program has renamed an attribute."""

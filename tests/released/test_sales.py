@@ -10,6 +10,8 @@ from tests.cli.in_process import invoke
 from tests.released.release import python, since
 from tests.released.rolling import Process, Site
 
+pytestmark = pytest.mark.slow
+
 
 class SalesProcess(Process):
     module = "tests.released.sales"
@@ -37,7 +39,6 @@ class Sales(Site):
             client.get("resume")
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("release", since("0e73440"))
 def test_sqlite_machine_is_upgraded_and_one_node_goes_back(release, package, tmp_path):
     with ExitStack() as stack:
@@ -52,7 +53,6 @@ class SalesWithMethods(Sales):
     process = MethodsProcess
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("release", since("44a99c9"))
 def test_sqlite_methods_are_upgraded_and_one_node_goes_back(release, package, tmp_path):
     with ExitStack() as stack:
@@ -67,14 +67,12 @@ class SalesWithConnections(Sales):
     process = ConnectionsProcess
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("release", since("f55f6d5"))
 def test_connections_are_upgraded_and_one_node_goes_back(release, package, tmp_path):
     with ExitStack() as stack:
         SalesWithConnections(stack, tmp_path, package).upgrade_from(release)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("release", ["f55f6d5"])
 def test_backups_work_during_an_upgrade(release, package, tmp_path):
     def back_up(*options):

@@ -12,6 +12,8 @@ from tests.released.release import HERE, python
 from tests.released.servers import EVERY_KEY, SERVING, Servers, b64, request
 from totora.etcd.server.methods import BY_GRPC_PATH
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("release", SERVING)
 def test_routes_and_metrics_still_exist(release, tmp_path):
@@ -30,7 +32,6 @@ def test_routes_and_metrics_still_exist(release, tmp_path):
         assert [path for path in old["gateway"] if request(servers.etcd[1], path, [])[0] in (0, 404)] == []
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("release", SERVING)
 def test_rolling_upgrade_keeps_keys_and_users(package, tmp_path):
     """One node goes back before the last one is upgraded. After each step, every member has all keys."""
@@ -55,7 +56,6 @@ def test_rolling_upgrade_keeps_keys_and_users(package, tmp_path):
             eventually_in_thread("it is ready", lambda address=address: request(address, "/readyz")[0] == 200)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("release", ["3341ce1"])
 def test_members_of_two_releases_restore_one_snapshot_of_etcd(package, tmp_path):
     """They form one cluster, although each starts with the directory that the other release has written."""
@@ -93,7 +93,6 @@ except ConfigurationError as error:
 """
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("release", ["23565f5"])
 def test_release_refuses_a_store_that_was_used_with_later_rules(package, tmp_path):
     """It would execute requests that these rules refuse. An unused store does not prevent going back."""

@@ -11,6 +11,8 @@ from tests.machinery.programs import Program
 from totora import Client, NodeStatus, Settings, VersionTooNew
 from totora.types import format_address
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = Settings(request_timeout_s=HANG_S)
 
 PROGRAM = """
@@ -46,7 +48,6 @@ def have_joined(client):
     )
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("release", ["3016b68"])
 def test_error_names_the_older_member(package, tmp_path):
     (tmp_path / "ledger.py").write_text(PROGRAM)

@@ -15,6 +15,8 @@ from support.waiting import HANG_S, eventually, run
 from tests.released.release import programs
 from totora import Client, Settings
 
+pytestmark = pytest.mark.slow
+
 NODE = """
 import json, logging, sys, threading
 from totora import RaftNode, Settings
@@ -27,7 +29,6 @@ threading.Event().wait()
 """
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("former", ["c93fa51"])
 def test_udp_cluster_is_upgraded_under_load_and_goes_back(former, tmp_path):
     nodes, written = free_addresses(3), []

@@ -9,8 +9,9 @@ from support.ports import free_addresses
 from tests.released.release import python
 from tests.released.shelves import ROOT
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.ci
+
 @pytest.mark.parametrize("release", ["fb31886"])
 def test_command_that_has_not_run_fails_only_under_later_rules(package, tmp_path):
     port = free_addresses(1)[1][1]

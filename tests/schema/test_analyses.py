@@ -95,6 +95,7 @@ def test_number_of_results_is_bounded(monkeypatch):
     assert 1 <= len(kept) <= 10
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "analyse",
     [
@@ -123,6 +124,7 @@ def test_classes_are_collected_after_an_analysis(analyse):
     assert [reference() for reference in references] == [None, None, None]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hint_of", [lambda kind: kind, lambda kind: list[kind]])
 def test_class_at_the_address_of_a_collected_one_is_analysed(hint_of, monkeypatch):
     monkeypatch.setattr(analyses, "id", lambda _: 1, raising=False)

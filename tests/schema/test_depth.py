@@ -32,6 +32,7 @@ def value_of(rng, depth):
     return value
 
 
+@pytest.mark.slow
 def test_depth_is_exact_for_every_kind_of_item():
     rng = random.Random(1)
     for _ in range(200):
@@ -59,6 +60,7 @@ def test_floats_hide_no_levels():
         assert [is_too_deep(data, limit) for limit in (2, 3)] == [True, False]
 
 
+@pytest.mark.slow
 def test_wide_values_are_not_deep():
     assert not is_too_deep(encode([{"a": [number]} for number in range(70_000)]))
     assert not is_too_deep(encode([[[[[{number: [] for number in range(300)}]]]]]))

@@ -78,6 +78,7 @@ SUMMER: Final = dt.datetime(2026, 7, 1, 0, 30)  # noqa: DTZ001
 COMMAND: Final[Any] = Put | Delete
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("entry_type", "entry", "message"),
     [

@@ -19,6 +19,7 @@ from typing import (
 )
 
 import msgspec
+import pytest
 
 import totora
 from tests.schema.schema_types import (
@@ -86,6 +87,7 @@ def test_known_digests() -> None:
     assert list(known()) == list(EVERYTHING)
 
 
+@pytest.mark.slow
 def test_known_digests_without_docstrings() -> None:
     """`-OO` removes them, and this file then checks the digests as it does in any other interpreter."""
     source = Path(totora.__file__).parents[1]

@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from support.waiting import eventually_in_thread
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from tests.mutants.example import BREAKS, BROKEN, seeded_bug
 from totora.sim import campaign as campaigns
 from totora.sim.campaign import Campaign, Result, Run, Summary, play
@@ -25,9 +25,11 @@ from totora.sim.ledger import Failed, Ledger, Played, plan_key, read_ledger, sou
 from totora.sim.simulation import Plan, broken_property, simulate
 from totora.sim.workers import WorkerDied, Workers
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
-SHORT = Plan(seed=0, seconds=by_level(quick=3, ci=5))
-SEEDS = range(by_level(quick=3, ci=5))
+SHORT = Plan(seed=0, seconds=sized(small=3, large=5))
+SEEDS = range(sized(small=3, large=5))
 
 
 class InlineExecutor(Executor):
@@ -118,7 +120,6 @@ def expected() -> Summary:
 # -- executors
 
 
-@pytest.mark.ci
 def test_summary_is_same_with_threads(expected: Summary) -> None:
     with ThreadPoolExecutor(2) as executor:
         assert played(executor) == expected
@@ -128,14 +129,12 @@ def test_summary_is_same_with_threads(expected: Summary) -> None:
     assert sum(expected.operations.values()) > 0 < sum(expected.injected.values())
 
 
-@pytest.mark.ci
 def test_summary_is_same_with_process_pool(expected: Summary) -> None:
-    """The example of the guide, which runs at each level, also uses a pool of processes."""
+    """The example of the guide also uses a pool of processes."""
     with ProcessPoolExecutor(2, multiprocessing.get_context("spawn")) as executor:
         assert played(executor) == expected
 
 
-@pytest.mark.ci
 def test_summary_is_same_with_workers(expected: Summary) -> None:
     with workers(2) as executor:
         assert played(executor) == expected
@@ -186,7 +185,6 @@ def test_campaign_can_be_stopped(tmp_path: Path) -> None:
         assert len(list(ledger.played(campaign.plans))) == campaign.summary.played
 
 
-@pytest.mark.ci
 def test_example_runs_on_any_executor(tmp_path: Path, expected: Summary) -> None:
     """The example can use a Dask cluster. Here it uses threads, and then continues from the same ledger with processes."""
     spec = importlib.util.spec_from_file_location(
@@ -271,7 +269,6 @@ def ignores_sigint() -> bool:
     return signal.SIGINT in signal.pthread_sigmask(signal.SIG_BLOCK, [])
 
 
-@pytest.mark.ci
 def test_workers_ignore_sigint() -> None:
     """This applies to all workers from their start. The process that started them gets the interrupt."""
     with workers(2) as executor:
@@ -362,7 +359,6 @@ def test_ledger_is_locked(tmp_path: Path) -> None:
     Ledger(tmp_path / "ledger").close()
 
 
-@pytest.mark.ci
 def test_new_plan_version_or_seed_is_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The order of the fault names does not matter."""
     path = tmp_path / "ledger"

@@ -76,16 +76,18 @@ def script(seed: int = 7, *, inspect_state: bool = False) -> str:
         return cluster.trace_sha256
 
 
+@pytest.mark.slow
 def test_script_and_seed_determine_run() -> None:
     assert script() == script()
     assert script(8) != script()
 
 
+@pytest.mark.slow
 def test_inspection_has_no_side_effects() -> None:
     assert script(inspect_state=True) == script()
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_run_is_same_in_other_process() -> None:
     expected = script()
     for hash_seed in ("0", "4711"):
@@ -100,6 +102,7 @@ def test_run_is_same_in_other_process() -> None:
         assert ended.stdout.strip() == expected
 
 
+@pytest.mark.slow
 def test_advancing_in_steps_is_equivalent() -> None:
     def run(*parts: float) -> str:
         with Cluster(3, seed=5) as cluster:
@@ -122,6 +125,7 @@ def test_trace_output() -> None:
 # -- scripts
 
 
+@pytest.mark.slow
 def test_isolated_leader_steps_down_with_unknown_outcomes() -> None:
     with Cluster(5, seed=2) as cluster:
         old = cluster.start().leader()
@@ -178,6 +182,7 @@ def test_slow_links_cost_time_and_heal() -> None:
         assert takes(cluster) < 0.1
 
 
+@pytest.mark.slow
 def test_restart_preserves_state() -> None:
     with Cluster(3, seed=4) as cluster:
         leader = cluster.start().leader()
@@ -253,6 +258,7 @@ def test_script_can_call_any_node_method() -> None:
         assert cluster.log(cluster.leader()) == list(both)
 
 
+@pytest.mark.slow
 def test_evicted_log_is_read_from_disk() -> None:
     with Cluster(1, seed=4) as cluster:
         cluster.start()
@@ -268,6 +274,7 @@ def test_evicted_log_is_read_from_disk() -> None:
 # -- state machines
 
 
+@pytest.mark.slow
 def test_apply_query_and_inspect_machine() -> None:
     with kv() as cluster:
         assert cluster.apply(Put("x", 1)) is None
@@ -277,6 +284,7 @@ def test_apply_query_and_inspect_machine() -> None:
         assert [cluster.machine(id).values for id in cluster.ids] == [{"x": 2}] * 3
 
 
+@pytest.mark.slow
 def test_machine_error_reaches_caller() -> None:
     class Picky(KeyValue):
         def apply(self, command: Command) -> Any:
@@ -291,6 +299,7 @@ def test_machine_error_reaches_caller() -> None:
         cluster.settle()
 
 
+@pytest.mark.slow
 def test_divergent_results_are_reported() -> None:
     """The third replica returns a different result, the number of existing machines."""
     born = itertools.count()
@@ -311,6 +320,7 @@ def test_divergent_results_are_reported() -> None:
     diverges(Numbered, script, r"of command 2, Put\(key='n', value=0\): they differ at result: \d and \d: ")
 
 
+@pytest.mark.slow
 def test_divergent_states_are_detected_on_settle() -> None:
     """No command returned the difference, but the state of one machine contains it."""
 
@@ -331,6 +341,7 @@ def test_divergent_states_are_detected_on_settle() -> None:
     diverges(Curious, script, r"after the same 1 commands .* differ at \.asked: ")
 
 
+@pytest.mark.slow
 def test_divergent_states_are_detected_on_exit() -> None:
     def script(cluster: Cluster) -> None:
         cluster.apply(Put("x", 0))
@@ -340,6 +351,7 @@ def test_divergent_states_are_detected_on_exit() -> None:
     diverges(KeyValue, script, r"differ at \.values\['x'\]: 0 and 5")
 
 
+@pytest.mark.slow
 def test_restarted_replica_is_compared_with_earlier_run() -> None:
     """All three replicas agree, but the restarted one computes another result, because its class counts its instances."""
     applied: dict[int, int] = {}
@@ -358,6 +370,7 @@ def test_restarted_replica_is_compared_with_earlier_run() -> None:
     diverges(Counting, script, "come to different results of command 1, ")
 
 
+@pytest.mark.slow
 def test_divergent_commands_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """Seeded bug: one node applies a command twice."""
     from totora.state.apply.batches import ExecutedBatches
@@ -463,6 +476,7 @@ def test_expectation_that_fails_shows_the_cluster() -> None:
         assert cluster.expect(lambda: cluster.now, "it goes on") == cluster.now
 
 
+@pytest.mark.slow
 def test_invariant_is_checked_over_time() -> None:
     with Cluster(3, seed=1) as cluster:
         leader = cluster.start().leader()
@@ -472,6 +486,7 @@ def test_invariant_is_checked_over_time() -> None:
             cluster.always(lambda: cluster.role(leader) == "leader", "it leads", during=5)
 
 
+@pytest.mark.slow
 def test_specification_violation_ends_run(monkeypatch: pytest.MonkeyPatch) -> None:
     """Seeded bug: a node votes for every candidate, even if its log lacks committed entries."""
     monkeypatch.setattr(election, "_is_up_to_date", lambda *_: True)
@@ -545,6 +560,7 @@ MISUSE: dict[str, tuple[Callable[[Cluster], object], str]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MISUSE)
 def test_misuse_is_reported(name: str) -> None:
     what, message = MISUSE[name]
@@ -567,7 +583,7 @@ def test_callback_cannot_advance_time() -> None:
 # -- random faults
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_chaos_reports_faults_and_heals() -> None:
     done: list[str] = []
 
@@ -584,6 +600,7 @@ def test_chaos_reports_faults_and_heals() -> None:
         assert cluster.chaos(5, faults=()) == {}
 
 
+@pytest.mark.slow
 def test_faults_run_concurrently_with_script() -> None:
     with Cluster(3, seed=6) as cluster:
         cluster.start().storm(30, ("kill",)).leader()
@@ -620,6 +637,7 @@ def test_nothing_is_left_pending() -> None:
     cluster.close()
 
 
+@pytest.mark.slow
 def test_works_inside_running_loop() -> None:
     """In a notebook, for example, the running event loop and task are suspended and continue afterwards."""
 

@@ -7,6 +7,8 @@ import pytest
 from totora.errors import OutcomeUnknown
 from totora.sim import Cluster, ScriptError
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize(
     ("after", "answered", "kept"),

@@ -33,6 +33,7 @@ class Received:
         return sum((at, of) == (to, sender) for _, at, of in self.all)
 
 
+@pytest.mark.slow
 @both_transports
 def test_held_messages_arrive_on_release(settings: Settings) -> None:
     """The heartbeats of a minute are held. The follower then receives all of them and has the state of the last one."""
@@ -55,6 +56,7 @@ def test_held_messages_arrive_on_release(settings: Settings) -> None:
         assert cluster.values(follower) == ["x"]
 
 
+@pytest.mark.slow
 @both_transports
 def test_leader_with_held_messages_is_replaced(settings: Settings) -> None:
     """Messages in both directions to both other nodes are held.
@@ -97,6 +99,7 @@ def test_cut_drops_held_datagram() -> None:
         assert received.count(to=follower, sender=leader) == before
 
 
+@pytest.mark.slow
 def test_datagrams_arrive_twice() -> None:
     """Every datagram arrives twice. The same messages over streams arrive once."""
     counts = {}

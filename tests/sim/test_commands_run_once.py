@@ -16,6 +16,8 @@ from totora.classes.effects.applying import EffectsApplier
 from totora.sim import Cluster, Divergence, NondeterminismError
 from totora.sim.env.clock import EPOCH_NS
 
+pytestmark = pytest.mark.slow
+
 ONCE = Settings(segment_bytes=4 << 20, execute_on="leader")
 
 
@@ -68,7 +70,6 @@ def play(seed):
         return draws, cluster.trace_sha256
 
 
-@pytest.mark.ci
 def test_seed_replays_clocks_and_random_numbers():
     (first, second), _ = played = play(1)
     assert play(1) == played
@@ -116,7 +117,6 @@ def test_replicas_that_lag_behind_are_not_compared():
             cluster.check()
 
 
-@pytest.mark.ci
 def test_replica_that_leaves_out_effects_is_found(monkeypatch):
     write, skips = EffectsApplier._write, iter([True])
     monkeypatch.setattr(EffectsApplier, "_write", lambda *values: next(skips, False) or write(*values))

@@ -1,7 +1,11 @@
 """Tests of the checks at the end of a random run."""
 
+import pytest
+
 from totora.sim import Plan, Simulation
 from totora.sim.workloads.log import LogWorkload
+
+pytestmark = pytest.mark.slow
 
 
 class LateClients(LogWorkload):

@@ -7,6 +7,8 @@ from tests.sqlite.machines import Anything
 from totora import SqliteMachine, command
 from totora.sim import World
 
+pytestmark = pytest.mark.slow
+
 
 class Applied(Anything):
     def apply(self, command: str) -> None: ...

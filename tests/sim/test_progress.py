@@ -11,6 +11,8 @@ from totora.sim.faults import FAULTS, Fault, Injector
 from totora.sim.simulation import WORKLOADS, Plan, Simulation
 from totora.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 DEGRADED = ("ping-only", "reset-one", "slow-clients", "short-timeouts")
 
 
@@ -50,9 +52,7 @@ def test_reset_of_one_connection_replaces_only_that(seed):
     World(1).run(scenario)
 
 
-@pytest.mark.parametrize(
-    "workload", [pytest.param(each, marks=() if each == "log" else pytest.mark.ci) for each in WORKLOADS]
-)
+@pytest.mark.parametrize("workload", WORKLOADS)
 def test_workload_advances_after_degraded_connections(workload):
     plan = Plan(seed=1, seconds=2, size=3, transport="tcp", workload=workload)
     faults = [Fault(kind, S // 2, S, number) for number, kind in enumerate(DEGRADED)]

@@ -19,7 +19,7 @@ from totora.sqlite import SqlDatabase
 OLD, NEW = "3.40.0", "3.45.1"
 LIBRARIES = {each: ROOT / f"build/sqlite/{each}/lib/libsqlite3.so.0" for each in (OLD, NEW)}
 
-MARKS = [pytest.mark.ci]
+MARKS = [pytest.mark.slow]
 if "_sqlite3" in sys.builtin_module_names or not all(each.exists() for each in LIBRARIES.values()):
     MARKS.append(pytest.mark.lacks("other versions of SQLite, which `tools/setup.sh sqlite` installs"))
 

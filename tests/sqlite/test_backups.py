@@ -29,6 +29,8 @@ from totora.sim.env.clock import EPOCH_NS
 from totora.sim.env.disk import MemoryDisk
 from totora.sqlite.saving import plain_file
 
+pytestmark = pytest.mark.slow
+
 GOOD = ["ann", "bob"]
 
 
@@ -101,7 +103,6 @@ def test_one_damaged_node_neither_stops_nor_supplies_the_backup(play, damaged, f
             assert trial.details.node_id != damaged
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("damaged", [1, 2])
 def test_rows_are_confirmed_under_steady_load(play, damaged):
     @play
@@ -219,7 +220,6 @@ def test_halted_follower_is_passed_over(play):
         assert await trial.back_up(2, 1, 3) == (["bob"], "")
 
 
-@pytest.mark.ci
 def test_another_sqlite_on_the_followers_does_not_stop_the_backups(play, monkeypatch):
     async def scenario(trial):
         await add(await lasting_leader(trial.world), "minor() || ''")
@@ -247,7 +247,6 @@ def start_nodes(stack, nodes, folder):
     ]
 
 
-@pytest.mark.ci
 def test_commands_copy_nothing_if_the_members_differ(tmp_path):
     nodes, backup, out = free_addresses(2), tmp_path / "backup", tmp_path / "out.db"
     with ExitStack() as stack:
@@ -325,7 +324,6 @@ def test_lack_of_temporary_space_does_not_stop_a_restore(tmp_path, monkeypatch):
     assert "the rows could not be loaded for a check: database or disk is full" in result.stderr
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("cause", ["deleted directory", "no majority", "restart"])
 def test_last_node_gives_a_file_with_a_warning(tmp_path, cause):
     nodes, backup = free_addresses(2), tmp_path / "backup"

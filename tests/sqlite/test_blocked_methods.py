@@ -20,6 +20,8 @@ from totora.raft.storage.file_names import ATTEMPTS
 from totora.sqlite.methods import call_watch
 from totora.state.supervision import supervisor
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = Settings(command_timeout_s=0.5, request_timeout_s=HANG_S)
 begun = []
 late_errors = []
@@ -97,7 +99,6 @@ def _reset(monkeypatch):
     released.clear()
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("size", [1, 3])
 def test_blocking_methods_are_abandoned_without_an_effect(tmp_path, size):
     addresses = free_addresses(size)
@@ -130,7 +131,6 @@ def test_blocking_methods_are_abandoned_without_an_effect(tmp_path, size):
     run(scenario())
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("fault", FAULTS)
 def test_node_continues_wherever_code_of_the_user_fails_to_return(fault):
     async def scenario():
@@ -144,7 +144,6 @@ def test_node_continues_wherever_code_of_the_user_fails_to_return(fault):
     run(scenario())
 
 
-@pytest.mark.ci
 def test_node_stops_with_too_many_abandoned_commands(monkeypatch):
     monkeypatch.setattr(call_watch, "ABANDONED_MAX", 0)
 
@@ -160,7 +159,6 @@ def test_node_stops_with_too_many_abandoned_commands(monkeypatch):
     run(scenario())
 
 
-@pytest.mark.ci
 def test_call_that_has_ended_its_process_twice_fails(tmp_path):
     addresses = free_addresses(1)
     data, note = tmp_path / "data", tmp_path / "note"

@@ -16,6 +16,8 @@ from totora.sqlite.methods.data import RecordedData
 from totora.state.stored.data import Commands, Run
 from totora.state.stored.failures import UnrepeatableRecord
 
+pytestmark = pytest.mark.slow
+
 LOSS = "DELETE FROM t WHERE v = 'b'"
 
 

@@ -9,6 +9,8 @@ from totora import Settings
 from totora.sim import World
 from totora.state.stored import engine_snapshot
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("then", ["nothing", "waiting", "crash", "going back"])
 def test_rebuild_after_an_upgrade_gives_the_same_rows(monkeypatch, then):

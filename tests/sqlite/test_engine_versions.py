@@ -24,7 +24,7 @@ def start(monkeypatch):
     return versioned_start(monkeypatch)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize(("oldest", "preferred"), list(product((1, 2, 3), (None, 1))))
 def test_oldest_sqlite_leads_whatever_the_priorities(start, oldest, preferred):
     async def scenario(world):
@@ -48,7 +48,7 @@ def test_newer_leader_executes_nothing_before_it_hands_over(start):
     World(1, machine=Words).run(scenario)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_older_member_that_cannot_win_does_not_stop_calls(start, monkeypatch):
     async def scenario(world):
         first, second, old = world.hosts.values()
@@ -81,7 +81,7 @@ async def halt_followers(world, start):
     return leader, *followers
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_nodes_that_reject_a_record_take_the_acknowledged_state(start):
     async def scenario(world):
         _, *followers = await halt_followers(world, start)
@@ -94,7 +94,7 @@ def test_nodes_that_reject_a_record_take_the_acknowledged_state(start):
     World(1, machine=Words).run(scenario)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_nodes_that_cannot_repeat_a_record_vote_until_they_are_repaired(start, monkeypatch):
     monkeypatch.setattr("totora.sqlite.methods.auditor.HALT_REPAIRS_MAX", 0)
 
@@ -116,7 +116,7 @@ def test_nodes_that_cannot_repeat_a_record_vote_until_they_are_repaired(start, m
     World(1, machine=Words).run(scenario)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize("remedy", ["upgrade", "return of the leader"])
 def test_two_old_followers_keep_the_log_after_they_lose_their_leader(start, remedy, monkeypatch):
     monkeypatch.setattr("totora.sqlite.methods.auditor.HALT_REPAIRS_MAX", 0)
@@ -148,6 +148,7 @@ def with_migration(script):
     return type("Words", (Words,), {"migrations": {2: script}})
 
 
+@pytest.mark.slow
 def test_leader_waits_for_the_versions_of_its_peers(start, monkeypatch):
     async def scenario(world):
         with monkeypatch.context() as patch:
@@ -162,6 +163,7 @@ def test_leader_waits_for_the_versions_of_its_peers(start, monkeypatch):
     World(1, machine=Words).run(scenario)
 
 
+@pytest.mark.slow
 def test_migration_waits_as_calls_do(monkeypatch):
     releases = [Words]
     with Cluster(1, machine=lambda: releases[-1]()) as cluster:  # noqa: PLW0108
@@ -185,7 +187,7 @@ def test_migration_that_is_not_in_force_must_succeed_at_the_start(start):
     World(1, machine=with_migration("SELECT recent()")).run(scenario)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize("remedy", ["upgrade", "repair"])
 @pytest.mark.parametrize("cause", ["migration", "own snapshot", "snapshot of the leader"])
 def test_node_that_cannot_build_its_tables_keeps_its_vote(start, cause, remedy):
@@ -234,7 +236,7 @@ def test_node_that_cannot_build_its_tables_keeps_its_vote(start, cause, remedy):
     )
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_node_that_waits_for_its_next_copy_is_not_quarantined(start):
     async def scenario(world):
         *_, new = await start_all(world, start, (OLD, OLD, NEW))
@@ -257,7 +259,7 @@ def copy_times_s(world, host):
     ]
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_copies_stay_rare_under_steady_writes_and_the_upgrade_finishes(start, monkeypatch):
     monkeypatch.setattr("totora.sqlite.methods.auditor.PAUSE_MIN_NS", 12_000_000_000)
     monkeypatch.setattr("totora.sqlite.methods.auditor.PAUSE_MAX_NS", 24_000_000_000)
@@ -291,7 +293,7 @@ def test_copies_stay_rare_under_steady_writes_and_the_upgrade_finishes(start, mo
     World(1, machine=Words, settings=Settings(heartbeat_s=0.4), limit_s=300).run(scenario)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize("expression", ["minor() || ''", f"iif(minor() = {OLD}, '{OLD}', json('malformed'))"])
 def test_upgrade_waits_for_room_instead_of_deleting_a_replaced_state(expression, start, monkeypatch):
     """The leader may be the damaged one, so each of these files may have the last copy of a row."""
@@ -320,7 +322,7 @@ def test_upgrade_waits_for_room_instead_of_deleting_a_replaced_state(expression,
     World(1, machine=Words, settings=Settings(heartbeat_s=0.4), limit_s=300).run(scenario)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_node_that_rejects_records_copies_three_times_after_each_start(start):
     async def scenario(world):
         *_, new = await start_all(world, start, (OLD, OLD, NEW))
@@ -340,7 +342,7 @@ def test_node_that_rejects_records_copies_three_times_after_each_start(start):
     World(1, machine=Words, settings=Settings(heartbeat_s=0.4)).run(scenario)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize(("choice", "kept"), [(0, ["b"]), (1, ["a", "b"])], ids=["acknowledged", "majority"])
 def test_operator_chooses_if_a_majority_gets_the_same_other_row_count(start, choice, kept):
     async def scenario(world):

@@ -11,6 +11,8 @@ from totora import Node, Settings, SqliteMachine, command, query
 from totora.sqlite.methods.data import GROUP_BYTES, RecordedData
 from totora.sqlite.methods.proposer import Proposer
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize(
     ("case", "group_count"), [("usual", 1), ("rolled back", 1), ("no room", 2), ("no time", 2)]

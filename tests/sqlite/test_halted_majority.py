@@ -9,14 +9,14 @@ from contextlib import closing, suppress
 import pytest
 
 from tests.machinery import probe
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
 from tests.sqlite.files import damage_rows
 from totora import RaftError, RepairFailed, Settings, SqliteMachine, Unavailable, command, query
 from totora.raft.client.diagnosis import diagnose
 from totora.sim import World
 from totora.sqlite.schema.own_tables import KEY_TABLES
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 TABLES = "CREATE TABLE orders (id INTEGER PRIMARY KEY, name UNIQUE, state); CREATE TABLE notes (text PRIMARY KEY) WITHOUT ROWID"
 ROWS = "SELECT * FROM orders UNION ALL SELECT 0, text, 0 FROM notes ORDER BY 1, 2"
@@ -298,7 +298,7 @@ def random_transaction(rng, number):
     return [f"INSERT INTO notes VALUES ('{number}')", *rng.choice(reading)]
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=2, ci=5)))
+@pytest.mark.parametrize("seed", marked(range(5), release_from=2))
 def test_random_damage_of_the_leader_costs_only_the_listed_records(seed):
     """The cluster ends with the rows that SQLite gets from the acknowledged transactions, without the listed ones."""
     rng = random.Random(seed)

@@ -16,7 +16,7 @@ from tests.machinery.pages import ROOT, block, guide
 from tests.sqlite.machines import UP_TO
 from tests.sqlite.real_versions import ADD_TAX, MARKS, NEW, Shop, with_sqlite
 
-pytestmark = MARKS
+pytestmark = [pytest.mark.slow, *MARKS]
 
 
 @pytest.fixture

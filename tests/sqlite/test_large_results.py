@@ -54,6 +54,7 @@ def test_results_beyond_the_limits_become_errors_and_small_ones_stay(start):
     assert executed.digests == encode_outcomes(originals, RULES)[1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", [large_value, large_error])
 def test_memory_does_not_grow_with_the_size_of_the_results(start, command):
     data = StoredData(start())

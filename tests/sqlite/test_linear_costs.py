@@ -90,6 +90,7 @@ WORK = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", WORK)
 def test_calls_grow_linearly(name, tmp_path_factory):
     _, few, some, many = (calls_of(WORK[name], tmp_path_factory.mktemp("n"), n) for n in (1, 2, 8, 32))
@@ -142,6 +143,7 @@ def test_unclosed_statement_is_read_once(beginning, monkeypatch):
     assert len(list(tokens_of("[" * 100))) == 1, "each would search for its end"
 
 
+@pytest.mark.slow
 def test_script_is_split_where_sqlite_splits_it():
     random = Random(0)
     words = [

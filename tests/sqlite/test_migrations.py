@@ -29,6 +29,7 @@ def test_each_migration_runs_once_when_its_version_is_in_force(start):
     assert (machine.version, machine.query(ITEMS)) == (4, [(1, "a", 100)])
 
 
+@pytest.mark.slow
 def test_restore_takes_the_version_of_the_snapshot(start):
     old, new = start(machine_with(), "a"), start(machine_with(migrations=PRICES), "b")
     run_all(old, add("a"))
@@ -41,6 +42,7 @@ def test_restore_takes_the_version_of_the_snapshot(start):
         old.restore(iter(list(new.snapshot())))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("script", "reason"),
     [
@@ -63,6 +65,7 @@ def test_untried_migration_that_fails_stops_the_node_and_can_be_corrected(start,
     assert machine.query(ITEMS) == [(1, "a", 1)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("script", ["ALTER TABLE item ADD price", "ALTER TABLE items ADD", "ANALYZE"])
 def test_migration_that_fails_without_rows_is_refused_at_the_start(start, script):
     """So only the first node of an upgrade is affected, and the former release still runs on it."""
@@ -87,6 +90,7 @@ def test_replacing_a_table_keeps_the_rows_that_refer_to_it(start):
     assert isinstance(run(machine, "INSERT INTO parts VALUES (9)")[0], sqlite3.IntegrityError)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "edited",
     [

@@ -20,7 +20,7 @@ from totora.raft.storage.segment import opened
 from totora.sim import World
 from totora.sim.env.disk import MemoryDisk
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 VERSION = "minor() || ''"
 THIRD = 45

@@ -47,6 +47,7 @@ def file_of(start, tmp_path):
     return file_of
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("user_version", [0, 7])
 def test_database_without_its_log_serves_again(tmp_path, restore, user_version):
     nodes = free_addresses(1)
@@ -69,6 +70,7 @@ def test_database_without_its_log_serves_again(tmp_path, restore, user_version):
     assert run("new", "INSERT INTO t VALUES (3)") == ([(1,), (2,), (3,)], (user_version,))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", ["values", "rowids", "counter", "names", "FTS4", "R*Tree"])
 def test_rows_of_a_node_come_back_unchanged(tmp_path, restore, file_of, case):
     script, query = KEPT[case]
@@ -77,6 +79,7 @@ def test_rows_of_a_node_come_back_unchanged(tmp_path, restore, file_of, case):
     assert select(export(tmp_path / "new", tmp_path / "plain.db"), query) == select(file, query) != []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("done", [(), (2,), (2, 3)])
 def test_each_migration_runs_once(tmp_path, restore, file_of, done):
     file = file_of(machine_of(SIMPLE, {version: MIGRATIONS[version] for version in done}))
@@ -87,12 +90,14 @@ def test_each_migration_runs_once(tmp_path, restore, file_of, done):
     assert select(tmp_path / "new/machine/state.sqlite", "SELECT a FROM t") == [(11,), (21,), (0,)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [None, machine_of(SIMPLE)], ids=["default service", "earlier release"])
 def test_class_that_has_not_built_the_tables_is_refused(restore, file_of, kind):
     (problem,) = restore(file_of(machine_of(SIMPLE, MIGRATIONS)), kind)["problems"]
     assert "--objects" in problem
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "case",
     [

@@ -22,6 +22,8 @@ from tests.sqlite.files import ROWS, rows_in
 from tests.sqlite.shop import Ledger, PricedLedger
 from totora import Client, CommandFailed, Node, NodeStopped, QueryFailed, Settings, Unavailable
 
+pytestmark = pytest.mark.slow
+
 PATIENT = Settings(request_timeout_s=HANG_S)
 
 
@@ -36,7 +38,6 @@ def processes(tmp_path):
         yield running
 
 
-@pytest.mark.ci
 def test_repeated_request_gets_its_result_after_a_crash(processes, tmp_path):
     nodes = free_addresses(1)
 
@@ -54,7 +55,6 @@ def test_repeated_request_gets_its_result_after_a_crash(processes, tmp_path):
     run(scenario())
 
 
-@pytest.mark.ci
 def test_each_command_takes_effect_once_in_spite_of_kills(processes, tmp_path):
     nodes = free_addresses(3)
     start = partial(start_node, processes, nodes, tmp_path)
@@ -102,7 +102,6 @@ def test_each_command_takes_effect_once_in_spite_of_kills(processes, tmp_path):
     run(scenario())
 
 
-@pytest.mark.ci
 def test_migration_runs_at_the_same_entry_on_all_nodes(tmp_path):
     addresses = free_addresses(3)
     nodes = {}

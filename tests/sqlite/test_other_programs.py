@@ -87,6 +87,7 @@ USES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("use", USES)
 @pytest.mark.parametrize("change", CHANGES)
 def test_each_use_notices_each_change_and_a_restart_does_not_forget_it(start, tmp_path, change, use):
@@ -103,6 +104,7 @@ def test_each_use_notices_each_change_and_a_restart_does_not_forget_it(start, tm
         assert kept == ([("a",)] if change == "checkpoint" else [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", ["cp", "truncate wal"])
 @pytest.mark.parametrize("use", ["snapshot", "comparison"])
 def test_reading_notices_a_change_before_its_end(start, tmp_path, use, change):
@@ -197,6 +199,7 @@ def test_trial_that_stops_the_node_raises_no_alarm(start, monkeypatch):
     assert names(start()) == ["a"]
 
 
+@pytest.mark.slow
 def test_readers_and_own_work_raise_no_alarm(start, tmp_path):
     name = "hex(zeroblob(50000)) || (SELECT count(*) FROM items) || '-' || n"
     large = f"INSERT INTO items (name) {UP_TO.format(40)} SELECT {name} FROM up"
@@ -227,6 +230,7 @@ def write_into_file(machine, name):
     machine._SqliteMachine__store._shorten_wal()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("meanwhile", [[], ["b"]], ids=["idle", "busy"])
 @pytest.mark.parametrize("rounding", ROUNDINGS)
 def test_reader_may_put_the_time_back(start, tmp_path, rounding, meanwhile):
@@ -312,6 +316,7 @@ def run(machine, scenario, size=3):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("past", ["log", "snapshot", "restart"])
 @pytest.mark.parametrize("hosts", ["leader", "all", "single"])
 @pytest.mark.parametrize("machine", [Applied, Recorded])
@@ -338,6 +343,7 @@ def test_running_node_builds_its_file_again(machine, hosts, past):
     run(machine, scenario, size=1 if hosts == "single" else 3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_open", [False, True], ids=["before", "within"])
 def test_transaction_of_a_connection_survives_a_rebuild_of_its_leader(is_open):
     @play()
@@ -355,6 +361,7 @@ def test_transaction_of_a_connection_survives_a_rebuild_of_its_leader(is_open):
         assert set_aside(world) == [leader.id]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_slow", [False, True])
 def test_leader_hands_over_only_during_a_long_rebuild(is_slow):
     async def scenario(world):
@@ -373,6 +380,7 @@ def test_leader_hands_over_only_during_a_long_rebuild(is_slow):
     run(Recorded, scenario)
 
 
+@pytest.mark.slow
 def test_rebuild_with_edited_code_keeps_the_acknowledged_rows():
     class Edited(Applied):
         def apply(self, name: str) -> int:
@@ -425,6 +433,7 @@ async def start_with_damaged_index(world, tmp_path):
     return host, data
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("remedy", ["removal", "repair", "passed check"])
 @pytest.mark.parametrize(("machine", "leader"), [(Applied, 1), (Recorded, 1), (Recorded, 2)])
 def test_comparison_finds_a_damaged_index(machine, leader, remedy, tmp_path):
@@ -457,6 +466,7 @@ def test_comparison_finds_a_damaged_index(machine, leader, remedy, tmp_path):
     run(machine, scenario)
 
 
+@pytest.mark.slow
 def test_file_with_a_problem_at_its_opening_is_checked_too(tmp_path, monkeypatch):
     async def scenario(world):
         host, _ = await start_with_damaged_index(world, tmp_path)
@@ -467,6 +477,7 @@ def test_file_with_a_problem_at_its_opening_is_checked_too(tmp_path, monkeypatch
     run(Recorded, scenario)
 
 
+@pytest.mark.slow
 def test_check_that_cannot_finish_fails_and_hides_no_damage(tmp_path, monkeypatch):
     def fail(*_):
         raise sqlite3.OperationalError("database or disk is full")
@@ -488,7 +499,7 @@ def test_check_that_cannot_finish_fails_and_hides_no_damage(tmp_path, monkeypatc
     run(Recorded, scenario)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_long_check_delays_no_write_snapshot_or_rebuild(tmp_path, monkeypatch):
     begun, damage_in = [], damage._damage_in
 
@@ -523,6 +534,7 @@ class Searched(Applied):
     tables = f"{Items.tables}; CREATE VIRTUAL TABLE texts USING fts5(text); INSERT INTO texts VALUES ('some words')"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("index", ["ordinary", "full-text", "header"])
 def test_verify_finds_a_damaged_index(tmp_path, index):
     async def count_with_node(*written):
@@ -552,6 +564,7 @@ def test_verify_finds_a_damaged_index(tmp_path, index):
     assert verified().exit_code == 0
 
 
+@pytest.mark.slow
 def test_export_ignores_a_file_that_was_changed_before_the_stop(tmp_path, monkeypatch):
     # If the periodic check found the change before the stop, the node would already have replaced the file.
     monkeypatch.setattr("totora.sqlite.store.Store.tick", lambda _: None)
@@ -566,7 +579,7 @@ def test_export_ignores_a_file_that_was_changed_before_the_stop(tmp_path, monkey
         assert rows is None
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize("change", ["delete", "rm -r"])
 def test_node_without_writes_notices_a_change(tmp_path, change):
     async def scenario():

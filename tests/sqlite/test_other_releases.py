@@ -9,6 +9,8 @@ from msgspec.structs import replace
 from totora import Client, ConfigurationError, InvalidRequest
 from totora.sim import Cluster, World
 
+pytestmark = pytest.mark.slow
+
 SOURCE = """
 from dataclasses import dataclass
 from totora import SqliteMachine, query

@@ -12,6 +12,8 @@ from totora.sqlite import store
 from totora.sqlite.saving import reading
 from totora.state.replica.pacing import Pacing
 
+pytestmark = pytest.mark.slow
+
 SNAPSHOT_BYTES = 256 << 10
 ROWS = 120
 """Each is one step of the save. A single rest is taken before its cost is known, so it must be a small share."""
@@ -68,7 +70,6 @@ def save_beside_writes(earlier_writes):
     return found
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("earlier_writes", [0, 10])
 def test_rests_do_not_take_the_wal_beyond_its_limit(monkeypatch, earlier_writes):
     with monkeypatch.context() as patch:

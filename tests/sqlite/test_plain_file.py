@@ -15,6 +15,8 @@ from totora import Node, command
 from totora.offline.upgrade_check import check_upgrade
 from totora.sqlite import SqliteMachine
 
+pytestmark = pytest.mark.slow
+
 TABLES = "CREATE TABLE t (a)"
 Shop = machine_of(TABLES)
 NewShop = machine_of(TABLES, {2: "UPDATE t SET a = a * 10"})
@@ -57,7 +59,6 @@ def test_each_source_has_all_rows(tmp_path):
     assert values_in(out) == [1, 2, 3, 4]
 
 
-@pytest.mark.ci
 def test_each_source_has_the_rows_after_each_entry(tmp_path):
     """The history has snapshots, a migration, and for the last source a recovery, which changes the cluster's ID."""
     nodes, data, out = free_addresses(1), tmp_path / "data", tmp_path / "out.db"
@@ -159,7 +160,6 @@ def test_lost_transactions_are_not_left_out_silently(lost, expected, tmp_path):
     assert values_in(export(data, out, machine=NewShop)) == expected
 
 
-@pytest.mark.ci
 def test_states_are_read_for_a_repair(tmp_path):
     nodes, out = free_addresses(2), tmp_path / "out.db"
 
@@ -190,7 +190,6 @@ def test_states_are_read_for_a_repair(tmp_path):
     assert values_in(export(tmp_path / "2", out)) == [1, 1, 3]
 
 
-@pytest.mark.ci
 def test_rebuild_gives_back_the_space_of_deleted_rows(tmp_path):
     nodes, data = free_addresses(1), tmp_path / "data"
     with Node(1, nodes, machine=Shop(), data_dir=data, settings=QUICK) as node:

@@ -16,6 +16,8 @@ from totora.reasons import Reason
 from totora.sim import World
 from totora.state.replica.repairing.replaced import ReplacedStates
 
+pytestmark = pytest.mark.slow
+
 X86, ARM = "x86_64", "aarch64"
 
 
@@ -84,7 +86,6 @@ def test_only_a_known_difference_is_logged(start, one, other, count):
     World(1, machine=Words).run(scenario)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("processors", [(X86, ARM, ARM), (X86, X86, ARM)])
 def test_mixed_cluster_passes_the_checks_of_a_deploy_under_steady_writes(start, processors):
     async def scenario(world):
@@ -120,7 +121,7 @@ def test_known_difference_keeps_the_last_original_from_stopping(start):
     World(1, machine=Words).run(scenario)
 
 
-@pytest.mark.parametrize("former_leader", ["stays", "crashes", pytest.param("freezes", marks=pytest.mark.ci)])
+@pytest.mark.parametrize("former_leader", ["stays", "crashes", "freezes"])
 def test_node_with_a_known_difference_copies_before_it_writes_as_the_leader(start, former_leader):
     async def scenario(world):
         leader, same, other = await led_by_first(world, start, X86, X86, ARM)
@@ -140,7 +141,6 @@ def test_node_with_a_known_difference_copies_before_it_writes_as_the_leader(star
     World(1, machine=Words).run(scenario)
 
 
-@pytest.mark.ci
 def test_new_leader_tries_a_copy_again_that_has_failed_before_its_election(start, monkeypatch):
     async def scenario(world):
         leader, same, other = await led_by_first(world, start, X86, X86, ARM)

@@ -98,6 +98,7 @@ REFUSED = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sql", REFUSED)
 def test_statement_is_refused(start, sql):
     """It comes twice, because SQLite asks the authorizer only for statements that are not in its cache."""
@@ -123,6 +124,7 @@ def test_refusal_says_what_to_do_and_does_not_affect_the_next_error(start):
     assert "no such column" in str(failed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "script",
     [
@@ -149,6 +151,7 @@ def test_deterministic_sql_gives_what_sqlite_gives(start, script):
     assert run_all(start(), *statements) == expected
 
 
+@pytest.mark.slow
 def test_last_rowid_is_the_same_after_a_restart_and_a_restore(start):
     """An insert that is ignored shows the rowid of an earlier command, even of a failed one."""
 

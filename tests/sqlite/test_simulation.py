@@ -7,22 +7,21 @@ from itertools import count
 import pytest
 from msgspec import Struct
 
-from tests.machinery.levels import by_level
 from tests.sqlite.shop import Ledger, PricedLedger
 from totora import CommandFailed, Settings, evolved
 from totora.sim import Cluster, check_stored_machine
 
+pytestmark = pytest.mark.slow
+
 ROWS = "SELECT id, name FROM rows ORDER BY id"
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("kind", [Ledger, PricedLedger])
 def test_check_for_stored_machines_passes(kind):
     check_stored_machine(kind, ["a", "bad", "b", "c"], [ROWS])
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=2)))
+@pytest.mark.parametrize("seed", range(2))
 def test_acknowledged_commands_take_effect_once_in_spite_of_faults(seed):
     numbers = count()
     acknowledged = {}

@@ -11,6 +11,8 @@ from support.ports import free_addresses
 from totora import Node, SqliteMachine
 from totora.state.replica import replica
 
+pytestmark = pytest.mark.slow
+
 ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT count(*) FROM n"
 
 
@@ -32,7 +34,6 @@ class Names(SqliteMachine):
         return [name for (name,) in self.db.execute("SELECT name FROM names")]
 
 
-@pytest.mark.ci
 def test_stop_undoes_an_endless_command(tmp_path, monkeypatch):
     monkeypatch.setattr(replica, "DRAIN_NS", 10_000_000)
     nodes = free_addresses(1)

@@ -7,6 +7,8 @@ from support.waiting import HANG_S, run
 from tests.sqlite.shop import Ledger
 from totora import Node, RaftError, Settings
 
+pytestmark = pytest.mark.slow
+
 ENDLESS = "WITH RECURSIVE up(n) AS (SELECT 1 UNION ALL SELECT n FROM up) SELECT count(*) FROM up"
 
 

@@ -16,6 +16,8 @@ from tests.sqlite.files import rows_in
 from tests.sqlite.shop import Ledger, PricedLedger
 from totora import ConfigurationError, Node
 
+pytestmark = pytest.mark.slow
+
 NAMES = "SELECT name FROM rows"
 REFUSAL = "built by other `tables` or `migrations`"
 

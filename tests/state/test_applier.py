@@ -100,6 +100,7 @@ def has_no_pending_calls(node: Node[Any, Any, Any, Any]) -> bool:
 # -- results
 
 
+@pytest.mark.slow
 def test_each_call_gets_its_own_result_through_any_node() -> None:
     """Many commands are sent to the leader and to followers at the same time. All nodes apply the same commands, each once."""
     books = {id: Book() for id in (1, 2, 3)}
@@ -118,6 +119,7 @@ def test_each_call_gets_its_own_result_through_any_node() -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_query_sees_writes_through_other_nodes() -> None:
     async def scenario() -> None:
         async with cluster({id: Book() for id in (1, 2, 3)}) as nodes:
@@ -179,6 +181,7 @@ def test_calls_with_callbacks() -> None:
             result.unwrap()
 
 
+@pytest.mark.slow
 def test_follower_returns_result_despite_lost_response() -> None:
     """A follower that applies an entry knows that it was committed, so it does not need the response to its proposal."""
 
@@ -208,6 +211,7 @@ def test_follower_returns_result_despite_lost_response() -> None:
 # -- errors
 
 
+@pytest.mark.slow
 def test_apply_error_reaches_caller() -> None:
     """The error contains the index. All replicas have the same state, including the changes before the error."""
     books = {id: Book() for id in (1, 2, 3)}
@@ -262,6 +266,7 @@ def test_command_of_another_type_is_never_sent() -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_invalid_command_is_skipped(caplog: pytest.LogCaptureFixture) -> None:
     """A client can append any bytes, which must not stop the nodes. Each node logs this once a minute."""
     books = {id: Book() for id in (1, 2, 3)}
@@ -332,6 +337,7 @@ def test_node_accepts_one_type_argument() -> None:
 # -- the whole log
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("no_periodic_notes")
 def test_restart_applies_the_log_from_its_start(tmp_path: Path) -> None:
     """A new state machine gets all commands from disk, including failed ones. New calls are then applied after them."""
@@ -353,6 +359,7 @@ def test_restart_applies_the_log_from_its_start(tmp_path: Path) -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_committed_entries_are_applied_without_leader(tmp_path: Path) -> None:
     """One of three nodes restarts alone. It applies the entries that it knows to be committed, but cannot answer reads."""
     nodes = free_addresses(3)
@@ -406,6 +413,7 @@ def test_long_replay_yields_to_event_loop(tmp_path: Path) -> None:
     assert max(applied.values()) <= applier.SLICE_STEPS_MAX
 
 
+@pytest.mark.slow
 def test_follower_batches_applies_unless_caller_waits(monkeypatch: pytest.MonkeyPatch) -> None:
     """A follower delays applying entries, because the leader has already answered. A query ends the delay."""
     portion_s = 1.0
@@ -428,6 +436,7 @@ def test_follower_batches_applies_unless_caller_waits(monkeypatch: pytest.Monkey
             assert (cluster.now - began < portion_s / 2) == (ends == "a question")
 
 
+@pytest.mark.slow
 def test_slow_machine_yields_to_the_event_loop() -> None:
     """The time of a slice is limited, too. Otherwise, thousands of slow commands would take longer than an election timeout."""
 
@@ -473,6 +482,7 @@ def slow(order: Order) -> None:
     time.sleep(0.001)
 
 
+@pytest.mark.slow
 def test_calls_time_out_on_lagging_node() -> None:
     """A command has an unknown outcome, because it is committed. A query is unavailable. Other calls continue to wait.
 
@@ -566,6 +576,7 @@ def test_calls_fail_without_quorum() -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_calls_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """The limit applies to commands and queries together. Each outcome makes room for another call."""
     monkeypatch.setattr(call_gate, "PENDING_CALLS_MAX", 4)
@@ -589,6 +600,7 @@ def test_calls_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 # -- the key-value state machine
 
 
+@pytest.mark.slow
 def test_reference_machine_on_three_nodes() -> None:
     async def scenario() -> None:
         nodes = free_addresses(3)

@@ -55,6 +55,7 @@ def fingerprint_in(path, monkeypatch):
             del sys.modules[name]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("value", "matters"),
     [("10", True), ("20", True), ("30", True), ("40", True), ("50", False), ("60", True), ("70", True)],
@@ -70,6 +71,7 @@ def test_fingerprint_follows_the_code_in_use(value, matters, tmp_path, monkeypat
     assert (load(value) != load("7")) == matters
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("head", "body"),
     [
@@ -108,6 +110,7 @@ LAZY_IMPORTS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_used", [False, True])
 def test_fingerprint_follows_lazy_imports(is_used, tmp_path, monkeypatch):
     """An earlier Python cannot run them. There, as in a docstring, such a line must not count."""
@@ -140,6 +143,7 @@ class Shop:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("head", "value"),
     [
@@ -213,6 +217,7 @@ def shop_in(path, monkeypatch):
 COUNTING = "import itertools\nids = itertools.count({})\nclass Shop:\n def sell(self): return next(ids)"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "constants"), [("small_shop", 25_000), ("mailbox", 0)])
 def test_large_program_or_standard_name_hides_no_code(name, constants, tmp_path, monkeypatch):
     codes = type("Codes", (), {f"C{number}": number for number in range(constants)})
@@ -225,6 +230,7 @@ def test_large_program_or_standard_name_hides_no_code(name, constants, tmp_path,
     assert not Completeness({}, classes).holds()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_frozen", [True, False])
 def test_large_table_needs_a_replay_unless_its_rows_are_frozen(is_frozen):
     @dataclass(frozen=is_frozen)

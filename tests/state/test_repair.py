@@ -21,6 +21,7 @@ from totora.raft.system.local_failures import is_local
 from totora.state.replica.evidence import checksum_writer
 
 
+@pytest.mark.slow
 def test_quarantine_and_repair(monkeypatch):
     monkeypatch.setattr(checksum_writer, "UNWRITTEN_MAX", 1)
 
@@ -53,6 +54,7 @@ def test_quarantine_and_repair(monkeypatch):
     run(scenario())
 
 
+@pytest.mark.slow
 def test_later_release_restores_a_backup(tmp_path):
     async def scenario():
         addresses = free_addresses(1)
@@ -98,6 +100,7 @@ def test_results_are_recorded_at_a_clean_stop(tmp_path):
     run(scenario())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "error",
     [MemoryError(), OSError(errno.ENOSPC, "full"), LocalFailure("no database"), asyncio.CancelledError()],
@@ -149,6 +152,7 @@ def fail_halfway(self, parts):
     assert self.total < 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("restore", "compacts"), [(fail_at_once, False), (fail_halfway, False), (fail_halfway, True)]
 )
@@ -158,17 +162,20 @@ def test_failing_restore_executes_the_log(restore, compacts, tmp_path):
     assert [run(add_once(restoring(restore), *where, 3)) for _ in range(3)] == [4, 7, 10]
 
 
+@pytest.mark.slow
 def test_replay_begins_after_the_commands_of_another_program(tmp_path):
     where = free_addresses(1), tmp_path
     run(add_once(restoring(fail_halfway), *where, 1))
     assert [run(add_once(restoring(fail_halfway, 2), *where, 1)) for _ in range(3)] == [3, 5, 7]
 
 
+@pytest.mark.slow
 def test_incomplete_restore_loses_nothing(tmp_path):
     where = free_addresses(1), tmp_path
     assert [run(add_once(restoring(lambda self, parts: None), *where, 3)) for _ in range(3)] == [3, 6, 9]
 
 
+@pytest.mark.slow
 def test_failing_restore_after_a_different_replay(tmp_path, caplog):
     def restart(restore, path):
         run(add_once(restoring(restore), addresses := free_addresses(1), path, 3))

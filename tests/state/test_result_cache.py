@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from totora.errors import CommandFailed
 from totora.raft.wire.results import encode_results
 from totora.state.apply.calls import KeptResults
+
+pytestmark = pytest.mark.slow
 
 LARGE = "x" * (1 << 20)
 

@@ -10,7 +10,6 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.machinery.levels import by_level
 from totora.raft.core.configuration import Configuration, Member
 from totora.raft.core.messages import DataReport, Provenance, StateReport, StateView
 from totora.state.replica.repairing.verdict import (
@@ -126,9 +125,10 @@ def steps(state, size_max):
             yield (*nodes, nodes[leader]._replace(copied_from=leader)), leader, may_damage
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("size", "size_max", "depth"),
-    [(1, 2, 6), (2, 2, 7), (3, 3, by_level(quick=6, ci=8)), (3, 5, by_level(quick=5, ci=6))],
+    [(1, 2, 6), (2, 2, 7), (3, 3, 8), (3, 5, 6)],
 )
 def test_no_life_cycle_loses_good_states_or_needs_an_operator_in_vain(size, size_max, depth):
     first = (Node(),) * size, 0, True

@@ -8,7 +8,7 @@ import pytest
 from support.waiting import HANG_S
 from tests.surroundings.installed import AGENTS, ROOT, needs, running
 
-pytestmark = [pytest.mark.ci, *needs("agents")]
+pytestmark = [pytest.mark.slow, *needs("agents")]
 
 PROGRAM = """
 from importlib.resources import files

@@ -132,13 +132,14 @@ def check(row, folder):
     assert PASSED in output, output
 
 
-@pytest.mark.ci
+@pytest.mark.required
+@pytest.mark.slow
 @pytest.mark.parametrize("row", cases(IN_EVERY_CI))
 def test_scenario_in_other_surroundings(row, tmp_path):
     check(row, tmp_path)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.alone  # On a busy machine, the emulated host cannot keep up with the others.
 @pytest.mark.parametrize("row", cases(WITH_REAL_PACKAGES))
 def test_scenario_with_real_packages(row, tmp_path):

@@ -15,7 +15,7 @@ from tests.surroundings.installed import UWSGI, needs, running
 from totora import Node, Settings
 from totora.sqlite import SqlDatabase
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 REMEDY = "--enable-threads --lazy-apps"
 APPLICATION = """

@@ -16,6 +16,8 @@ from support.waiting import HANG_S
 from tests.machinery.programs import Program
 from totora.testing.maelstrom_messages import LINE_BYTES_MAX, Lines
 
+pytestmark = pytest.mark.slow
+
 
 class Node:
     """A process, and a client of it."""

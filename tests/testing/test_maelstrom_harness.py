@@ -32,7 +32,7 @@ def harness(*words: object) -> tuple[int, str, str]:
 # -- whole runs
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1, 3))
 def test_node_is_linearizable_under_all_faults(seed: int, tmp_path: Path) -> None:
     """Cuts, kill -9 of any number of nodes, loss, doubles, delays that reorder."""
@@ -54,9 +54,8 @@ def test_node_is_linearizable_under_all_faults(seed: int, tmp_path: Path) -> Non
     assert {path.name for path in out.iterdir()} == {"data", "history.jsonl", "n1.log", "n2.log", "n3.log"}
 
 
-@pytest.mark.parametrize(
-    "program", [pytest.param("wrong_reads.py", marks=pytest.mark.ci), "wrong_primary.py"]
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("program", ["wrong_reads.py", "wrong_primary.py"])
 def test_seeded_bug_is_detected(program: str, tmp_path: Path) -> None:
     """Reads that ask no leader, of our own node and of one that has none. No fault of the network is needed."""
     out = tmp_path / "out"
@@ -69,6 +68,7 @@ def test_seeded_bug_is_detected(program: str, tmp_path: Path) -> None:
     assert f"totora check-history {out / 'history.jsonl'}" in output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("program", "expected"),
     [
@@ -89,6 +89,7 @@ def test_protocol_violation_is_reported(program: str, expected: str, tmp_path: P
     assert line.endswith(f"its logs are in {tmp_path / 'out'}")
 
 
+@pytest.mark.slow
 def test_bad_usage_is_refused(tmp_path: Path) -> None:
     assert harness("--nodes", "0")[0] == 2
     assert harness("--out", tmp_path)[0] == 2, "what is there is not overwritten"
@@ -116,6 +117,7 @@ def test_partition_into_halves() -> None:
         assert sorted(cut_off.values()) == sorted([5 - size] * size + [size] * (5 - size))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("distribution", ["constant", "uniform", "exponential"])
 def test_mean_latency(distribution: Any) -> None:
     rng = random.Random(1)

@@ -11,7 +11,6 @@ from typing import Any
 
 import pytest
 
-from tests.machinery.levels import by_level
 from tests.trace.histories import in_real_time, is_valid_order, op, random_history
 from totora.trace.history.explanation import Part, smallest_part
 from totora.trace.history.linearizability import check_history
@@ -100,7 +99,8 @@ def test_read_overlapping_end_of_counterexample() -> None:
     assert not is_explained(history, explained(*history))
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=3, ci=10)))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(10))
 def test_counterexample_fails_in_any_context(seed: int) -> None:
     """The test uses random histories.
 

@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from tests.machinery.levels import by_level
 from tests.trace.histories import in_real_time, is_valid_order, op, random_history
 from totora.trace.history.linearizability import check_history
 from totora.trace.history.operations import Operation, dump_history, load_history
@@ -144,7 +143,8 @@ def brute_force(history: list[Operation]) -> bool:
     return False
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=4, ci=15)))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(15))
 def test_matches_brute_force_checker(seed: int) -> None:
     """The test uses thousands of small random histories. About half of them are linearizable."""
     rng = random.Random(seed)
@@ -156,6 +156,7 @@ def test_matches_brute_force_checker(seed: int) -> None:
     assert 25 < sum(verdicts) < 225
 
 
+@pytest.mark.slow
 def test_long_histories_with_many_unknown_outcomes_are_decided() -> None:
     """Ten clients make thousands of operations on one key, hundreds of them with unknown outcomes.
 

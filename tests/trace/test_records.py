@@ -12,7 +12,6 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.machinery.levels import by_level
 from totora.sim import Cluster
 from totora.sim.recorder import EVENT_NAMES
 from totora.sim.recording import Recording
@@ -39,6 +38,7 @@ def lines() -> list[bytes]:
     return written
 
 
+@pytest.mark.slow
 def test_trace_is_checked_like_its_run(lines: list[bytes]) -> None:
     verdict = check_trace(lines)
     assert verdict.refused is None
@@ -48,6 +48,7 @@ def test_trace_is_checked_like_its_run(lines: list[bytes]) -> None:
     assert verdict.steps + verdict.starts < len(lines)
 
 
+@pytest.mark.slow
 def test_field_order_is_irrelevant(lines: list[bytes]) -> None:
     """Sender and recipient of a message may write its fields in different orders."""
     rng = random.Random(1)
@@ -66,6 +67,7 @@ def test_field_order_is_irrelevant(lines: list[bytes]) -> None:
     assert [dump_record(record) for record in load_trace(lines)] == lines
 
 
+@pytest.mark.slow
 def test_unknown_fields_are_ignored(lines: list[bytes]) -> None:
     """They are part of the message, so sender and recipient must have the same."""
     more = [
@@ -119,6 +121,7 @@ def received(**message: object) -> str:
 ENTRIES = {"type": "AppendEntries", "term": 1, "prev_log_index": 0, "prev_log_term": 0, "leader_commit": 0}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "why"),
     [
@@ -158,7 +161,8 @@ def test_header_names_each_voter_once(header: str) -> None:
         check_trace([header])
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=150, ci=300)))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(300))
 def test_fuzz_trace(seed: int, lines: list[bytes]) -> None:
     """A value is changed, removed or duplicated. No other error occurs, and the check always ends."""
     rng = random.Random(seed)
@@ -209,6 +213,7 @@ def test_format_has_every_event_of_the_core():
     assert set(EVENT_NAMES.values()) == EVENTS
 
 
+@pytest.mark.slow
 def test_records_of_a_report_have_the_same_text(lines):
     records = list(load_trace(lines))
     assert list(format_records(msgspec.to_builtins(records))) == list(format_records(records))

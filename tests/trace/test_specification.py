@@ -10,7 +10,6 @@ from functools import cache
 import msgspec
 import pytest
 
-from tests.machinery.levels import by_level
 from tests.raft.core import cluster as cores
 from tests.raft.node.simulated.power_failures import append_under_faults
 from totora.raft.core import effects as fx
@@ -56,15 +55,15 @@ def check(records: list[Record]) -> Specification:
     return specification
 
 
-@pytest.mark.parametrize(
-    "seeds", by_level(quick=[range(5)], ci=[range(n, n + 10) for n in range(0, 30, 10)]), ids=str
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("seeds", [range(n, n + 10) for n in range(0, 30, 10)], ids=str)
 def test_every_step_of_every_node_is_allowed(seeds: range) -> None:
     """The runs have crashes at any point, partitions and reset connections."""
     for seed in seeds:
         record_run(seed)
 
 
+@pytest.mark.slow
 def test_trace_from_a_file_is_checked_like_the_run_itself() -> None:
     """The file contains all data that the specification checks."""
     records = record_run(3)
@@ -367,6 +366,7 @@ def valid_trace(seed: int) -> list[Record]:
     return record_run(seed, 100)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tamper", TAMPERINGS, ids=lambda tamper: tamper.__name__)
 def test_invalid_steps_are_rejected(tamper: Callable[[list[Record]], None]) -> None:
     """The test uses the first trace in which the change is possible."""
@@ -384,6 +384,7 @@ def test_invalid_steps_are_rejected(tamper: Callable[[list[Record]], None]) -> N
     pytest.fail("no trace has a place for it")
 
 
+@pytest.mark.slow
 def test_stale_leader_may_lack_later_commits() -> None:
     """Its votes were delayed for a long time. It leads for a moment in an earlier term and lacks the newest entry."""
     led: set[tuple[int, int]] = set()

@@ -49,6 +49,7 @@ def result_with(above, mark, below, base):
     return len(runs)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("base", [Transactional, object])
 @pytest.mark.parametrize("mark", [command, query, migration(2)], ids=["command", "query", "migration"])
 def test_decorator_works_or_is_refused(mark, base):

@@ -8,6 +8,8 @@ import pytest
 from support.waiting import HANG_S
 from totora import Context, NotYet, RemoteError, Replicated, ResultLost, Service, Settings, command, query
 
+pytestmark = pytest.mark.slow
+
 HALF = "\ud83d"
 ESCAPED = "\\ud83d"
 

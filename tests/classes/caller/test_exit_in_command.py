@@ -7,6 +7,8 @@ import pytest
 from support.ports import free_addresses
 from totora import Node, NodeStopped, RaftError, Replicated, command
 
+pytestmark = pytest.mark.slow
+
 
 class Tally(Replicated):
     count: int = 0

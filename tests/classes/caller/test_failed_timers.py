@@ -21,6 +21,8 @@ from totora import (
 from totora.classes.declaring import late_chains
 from totora.errors import RemoteError
 
+pytestmark = pytest.mark.slow
+
 
 class OddError(Exception):
     def __repr__(self):

@@ -14,6 +14,8 @@ from tests.machinery.nodes import QUICK
 from totora import Node, Service, command
 from totora.raft.client.diagnosis import describe_calls, diagnose
 
+pytestmark = pytest.mark.slow
+
 PROGRAM = """
 import dataclasses, functools, typing
 import msgspec, pydantic

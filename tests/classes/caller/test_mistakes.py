@@ -26,6 +26,8 @@ from totora import Context, Events, Replicated, Service, Settings, Transactional
 from totora.classes.node.user_code import mistakes
 from totora.machines import Buckets
 
+pytestmark = pytest.mark.slow
+
 now = datetime.now
 utc_now = partial(datetime.now, UTC)
 

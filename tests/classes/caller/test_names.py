@@ -23,6 +23,7 @@ def test_object_that_is_missing_from_the_service():
         Tickets().sell.wait()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name in vars(Replicated) if not name.startswith("_")])
 def test_helper_with_a_name_of_the_base_class_works_or_is_refused(name):
     def helper(self, *arguments):
@@ -40,6 +41,7 @@ def test_helper_with_a_name_of_the_base_class_works_or_is_refused(name):
     assert name in refusal
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("others", [list, lambda: [Dict(str, "notes")], lambda: [Tickets()]])
 def test_misspelt_queue(others):
     async def scenario():

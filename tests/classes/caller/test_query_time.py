@@ -61,6 +61,7 @@ class PlainWatch(Methods, Replicated):
 MISUSES = "after", "at", "cancel", "uuid", "random"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "options"), [(Watch, {}), (Watch, {"execute_on": "all"}), (PlainWatch, {})])
 def test_query_has_the_time_of_commands(kind, options):
     service = Service(watch := kind(), settings=Settings(**options))
@@ -97,6 +98,7 @@ def test_entry_of_earlier_rules_is_still_refused():
         watch.ask.direct()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error_days", [-1, 1])
 def test_all_nodes_follow_the_majority_of_clocks_and_log_nothing(error_days):
     world, watches = World(1), {}

@@ -15,6 +15,8 @@ from totora.environment import DEV_NODES
 from totora.objects import Queue
 from totora.sim import Cluster
 
+pytestmark = pytest.mark.slow
+
 
 class Shop(Transactional):
     runs: list[str]
@@ -147,7 +149,6 @@ def totora(*words):
     return subprocess.run(line, capture_output=True, text=True, check=False, cwd=Path(__file__).parents[3])
 
 
-@pytest.mark.ci
 @pytest.mark.filterwarnings("ignore:the timer for")
 def test_operator_retries_and_discards():
     failed = "failed-timers", "--objects=tests.classes.caller.test_schedules:service"
@@ -167,7 +168,6 @@ def test_operator_retries_and_discards():
         assert "timer" not in totora("status").stdout
 
 
-@pytest.mark.ci
 def test_operator_lists_and_cancels_on_the_command_line():
     timers = "timers", "--objects=tests.classes.caller.test_schedules:service"
     with service.testing():

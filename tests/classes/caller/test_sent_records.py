@@ -70,6 +70,7 @@ WAYS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 def test_attribute_is_reported_once_with_the_line_that_sends_it(way):
     with warnings.catch_warnings(record=True) as caught, service.testing():
@@ -81,6 +82,7 @@ def test_attribute_is_reported_once_with_the_line_that_sends_it(way):
     assert "paid()" in linecache.getline(warning.filename, warning.lineno)
 
 
+@pytest.mark.slow
 def test_record_that_contains_itself_is_still_refused():
     order = Order()
     order.parts.append(order)

@@ -30,6 +30,8 @@ from totora.classes.declaring import idempotency
 from totora.classes.declaring.events import EventLog
 from totora.objects import Dict, Jobs, Locks, Once, Queue
 
+pytestmark = pytest.mark.slow
+
 HOUR = 3_600
 
 

@@ -20,6 +20,8 @@ from totora import (
 )
 from totora.objects import Counter
 
+pytestmark = pytest.mark.slow
+
 
 @evolved(added={"note": 3})
 @dataclass

@@ -8,6 +8,8 @@ import pytest
 from totora import Replicated, Transactional, command
 from totora.classes.declaring.state_guard import guard
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("base", [Replicated, Transactional])
 @pytest.mark.parametrize("is_guarded", [False, True])

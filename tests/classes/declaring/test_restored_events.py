@@ -32,6 +32,7 @@ def read_all(notes, after):
         after = found[-1][0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("history", [1, 3, 8, 100])
 def test_listener_gets_all_the_rest_across_jumps(history):
     rng, notes = random.Random(history), notes_with(history)

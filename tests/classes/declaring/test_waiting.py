@@ -55,6 +55,7 @@ def test_no_parked_query_has_an_answer():
     assert checked > 2_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size_bytes", [2_000, 1 << 20])
 def test_watches_skip_only_other_keys(monkeypatch, size_bytes):
     monkeypatch.setattr(dictionary, "CHANGES_MAX", 8)
@@ -78,6 +79,7 @@ def test_watches_skip_only_other_keys(monkeypatch, size_bytes):
     assert beyond_history > 100
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sizes", [[0], [60], [500], [0] * 40 + [900], [0] * 20 + [300, 2_500, 5_000]])
 def test_idle_watch_stays_within_the_history(monkeypatch, sizes):
     monkeypatch.setattr(dictionary, "CHANGES_MAX", 64)

@@ -30,6 +30,7 @@ def test_seed_determines_the_plan():
     assert generate(7) == generate(7) != generate(8)
 
 
+@pytest.mark.slow
 def test_seeds_use_every_edit_and_step():
     plans = [generate(seed) for seed in range(200)]
     programs = [each for plan in plans for each in plan.programs()]
@@ -41,6 +42,7 @@ def test_seeds_use_every_edit_and_step():
     assert 0.5 < sum(allowed) / len(allowed) < 0.9
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_generated_code_represents_generated_values(seed):
     with source.loader() as load:
@@ -94,6 +96,7 @@ def test_index_is_compared_with_a_scan():
 STEPS = Step("call", seed=1), Step("restart", release=1)
 
 
+@pytest.mark.slow
 def test_run_repeats_exactly():
     plan = plan_of([], [Edit("add field", 9)], STEPS)
     first, second = run(plan), run(plan)
@@ -102,6 +105,7 @@ def test_run_repeats_exactly():
     assert +first.counts == {"deploys": 1, "starts": 1, "calls": 1}
 
 
+@pytest.mark.slow
 def test_run_leaves_no_cluster_in_memory(monkeypatch):
     worlds = []
 
@@ -116,6 +120,7 @@ def test_run_leaves_no_cluster_in_memory(monkeypatch):
     assert [each() for each in worlds] == [None]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("statement", "kind"), [("return self.last", "value lost"), ("raise KeyError", "allowed call refused")]
 )
@@ -124,7 +129,7 @@ def test_run_fails_if_a_write_is_dropped_or_refused(statement, kind, monkeypatch
     assert run(plan_of([], [], STEPS)).failure.kind == kind
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_run_fails_if_a_rebuilt_item_loses_a_field(monkeypatch):
     calls = [Step("call", seed=seed) for seed in range(1, 29)]
     steps = STEPS[1], *calls[:20], Step("restart", release=0), *calls[20:], STEPS[1]
@@ -136,6 +141,7 @@ def test_run_fails_if_a_rebuilt_item_loses_a_field(monkeypatch):
     assert run(plan).failure.kind == "value changed"
 
 
+@pytest.mark.slow
 def test_refusal_is_a_failure_only_if_the_manual_allows_the_release(monkeypatch):
     plan = plan_of(["use saving", "add field"], [Edit("change type", 9)], STEPS[1:])
     report = run(plan)
@@ -144,6 +150,7 @@ def test_refusal_is_a_failure_only_if_the_manual_allows_the_release(monkeypatch)
     assert run(plan).failure.kind == "allowed release refused"
 
 
+@pytest.mark.slow
 def test_shrinker_keeps_only_what_a_failure_needs():
     def fails(plan):
         programs = plan.programs()

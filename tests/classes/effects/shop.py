@@ -2,10 +2,10 @@
 
 from dataclasses import dataclass
 
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from totora import Settings, Table, Transactional, command, query
 
-ROWS = by_level(quick=200_000, ci=1_000_000)
+ROWS = sized(small=200_000, large=1_000_000)
 
 PAUSE_S_MAX = Settings().election_min_s - Settings().heartbeat_s
 """A node that never pauses for longer causes no election with the default timeouts, unless its machine stalls it.

@@ -101,6 +101,7 @@ def test_short_command_is_found_behind_any_number_of_others(tmp_path, others, is
         lead()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("next_ms", [0, 900])
 def test_call_is_counted_if_the_disk_refuses_its_effects(tmp_path, monkeypatch, next_ms):
     note, logged = FileNote(str(tmp_path)), []
@@ -125,7 +126,7 @@ def test_node_works_without_its_note(tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize(("size", "by_timer"), [(1, False), (3, True)])
 def test_command_that_ends_the_process_fails_at_last(size, by_timer, tmp_path):
     nodes, fatal, starts = free_addresses(size), Fatal(), []
@@ -172,6 +173,7 @@ def test_command_that_ends_the_process_fails_at_last(size, by_timer, tmp_path):
     assert ENDS_MAX <= len(starts) - size <= ENDS_MAX * size
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", [1, -1])
 def test_leader_that_stops_prefers_the_member_that_started_last(order):
     async def scenario(cluster):

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from tests.machinery import probe
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
 from tests.machinery.simulated.releases import back_up_and_restore, logged
 from totora import ConfigurationError, Replicated, Settings, Table, Transactional, command, query
 from totora.classes.declaring.tables.store import stores_of
@@ -17,6 +17,8 @@ from totora.classes.saving.footer import check_restored, footer_of
 from totora.classes.store.equal_rows import ALL
 from totora.machines import Objects
 from totora.sim import World
+
+pytestmark = pytest.mark.slow
 
 DECODED = Counter()
 
@@ -159,7 +161,7 @@ def test_new_cluster_decodes_no_row_for_checksums_also_after_a_restart(snapshot_
     Shops(count=5, snapshot_bytes=snapshot_bytes).run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=2)))
+@pytest.mark.parametrize("seed", marked(range(2), release_from=1))
 @pytest.mark.parametrize("ending", ["kill", "stop"])
 def test_rows_that_every_node_wrote_become_equal_beside_commands_and_crashes(seed, ending, monkeypatch):
     monkeypatch.setattr(row_ranges, "ROWS_MAX", 2)
@@ -190,7 +192,6 @@ def test_rows_that_every_node_wrote_become_equal_beside_commands_and_crashes(see
     Shops(seed, execute_on="all").run(scenario)
 
 
-@pytest.mark.ci
 def test_command_that_every_node_executes_ends_it_and_large_rows_are_copied_in_pieces():
     async def scenario(cluster):
         await cluster.shops[1].put([1])

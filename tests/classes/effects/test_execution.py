@@ -11,6 +11,8 @@ from totora.classes.node.execution import job, stages
 from totora.raft.core.batch import Kind
 from totora.state.execution import pacing
 
+pytestmark = pytest.mark.slow
+
 SECOND_NS = 10**9
 
 

@@ -7,6 +7,8 @@ from tests.classes.effects.processes import LONG_S, Nodes
 from tests.classes.effects.shop import PAUSE_S_MAX, ROWS, Item, Shop, shop
 from totora import Client, migration
 
+pytestmark = pytest.mark.slow
+
 
 class LaterShop(Shop):
     @migration(2, table="items")
@@ -18,7 +20,6 @@ def later_shop():
     return [LaterShop("Shop")]
 
 
-@pytest.mark.ci
 @pytest.mark.alone
 def test_many_migrated_rows_commit_without_an_election(tmp_path):
     async def scenario(nodes):

@@ -20,6 +20,7 @@ def logged(cluster, name):
     return [fields for _, _, event, fields in cluster.world.log if event == name]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("small_pieces")
 def test_snapshot_that_is_due_among_effects_includes_their_calls():
     async def scenario(cluster):

@@ -5,14 +5,15 @@ import pytest
 from support.waiting import eventually, run
 from tests.classes.effects.processes import LONG_S, Nodes
 from tests.classes.effects.shop import PAUSE_S_MAX, ROWS, Shop, shop
-from tests.machinery.levels import level
+from tests.machinery.sizes import is_large
 from totora import Client
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.ci
+
 @pytest.mark.alone
-def test_many_changed_rows_commit_without_an_election(tmp_path):
-    """LEVEL=all uses the default election timeout, so it needs a machine that does not stall the nodes."""
+def test_many_changed_rows_commit_without_an_election(tmp_path, pytestconfig):
+    """`make test-all` uses the default election timeout, so it needs a machine that does not stall the nodes."""
 
     async def scenario(nodes):
         await nodes.start_nodes(shop, 1, 2, 3)
@@ -33,5 +34,6 @@ def test_many_changed_rows_commit_without_an_election(tmp_path):
             assert max(report.pause_s for report in nodes.reports(id)) < PAUSE_S_MAX
             assert "could not take" not in nodes.stderr(id)
 
-    with Nodes(tmp_path, long_timeouts=True, default_elections=level() == "all") as nodes:
+    is_alone = is_large() and pytestconfig.option.share is None
+    with Nodes(tmp_path, long_timeouts=True, default_elections=is_alone) as nodes:
         run(scenario(nodes), LONG_S)

@@ -18,6 +18,8 @@ from totora import CommandFailed, Service, Settings, Table, Transactional, comma
 from totora.machines import Objects
 from totora.sim import World
 
+pytestmark = pytest.mark.slow
+
 
 @dataclass
 class Order:

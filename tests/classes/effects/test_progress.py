@@ -32,6 +32,8 @@ from totora.objects import Queue
 from totora.sim import World
 from totora.state.supervision.attempts import ENDS_MAX, Attempts
 
+pytestmark = pytest.mark.slow
+
 LIMIT_S = 1.0
 """For endless commands. It applies to the others too, so a busy machine must not stall them for this long."""
 
@@ -179,7 +181,6 @@ def test_timers_keep_their_order_when_a_slow_command_sets_earlier_ones(count):
     World(1).run(scenario)
 
 
-@pytest.mark.ci
 def test_round_of_timers_ends_at_the_first_interrupted_one():
     async def scenario(planner, _):
         await planner.plan(["first", *["endless"] * 4, "last"])
@@ -189,7 +190,6 @@ def test_round_of_timers_ends_at_the_first_interrupted_one():
     run(scenario, command_timeout_s=LIMIT_S)
 
 
-@pytest.mark.ci
 def test_long_round_of_timers_is_committed_in_parts_and_in_order(monkeypatch):
     monkeypatch.setattr(job, "ROUND_NS", 0)
 
@@ -201,7 +201,6 @@ def test_long_round_of_timers_is_committed_in_parts_and_in_order(monkeypatch):
     run(scenario, command_timeout_s=LIMIT_S)
 
 
-@pytest.mark.ci
 def test_request_has_a_limit_for_interrupted_calls():
     async def scenario(planner, _):
         await planner.note("first")

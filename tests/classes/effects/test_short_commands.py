@@ -20,6 +20,8 @@ from totora.sim import Cluster
 from totora.sim.env import call_threads
 from totora.state.supervision.naming import Naming
 
+pytestmark = pytest.mark.slow
+
 PROGRAM = """
 import time
 from dataclasses import dataclass, field

@@ -19,6 +19,8 @@ from totora.rules import Rule
 from totora.sim import World
 from totora.sim.env.sleepers import Sleepers
 
+pytestmark = pytest.mark.slow
+
 HANGS_MS = 10**9
 
 
@@ -191,7 +193,6 @@ def test_paused_timers_add_no_entries_and_let_others_pass_however_many_they_are(
     run(scenario)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("count", [2, 30])
 def test_hanging_repeating_timers_block_a_small_share_of_the_time(count):
     async def scenario(node, reports, _, runs):

@@ -14,6 +14,8 @@ import pytest
 from support.waiting import HANG_S
 from totora import Context, Service, Settings, Table, Transactional, command, query
 
+pytestmark = pytest.mark.slow
+
 
 class Tickets(Transactional):
     codes: Table[str, float]

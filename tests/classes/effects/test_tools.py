@@ -32,6 +32,8 @@ from totora.raft.core.batch import Kind
 from totora.state.execution import pacing
 from totora.state.replica.saving.checkpoints import Checkpoints
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = Settings(request_timeout_s=HANG_S)
 HOSTILE = "a\x1b[2J\r\n\x07\x7f\x9b\u202e\u2028z {place}"
 OBJECTS = "--objects", f"{__name__}:objects"
@@ -236,7 +238,6 @@ def within_effects(data, monkeypatch):
         yield nodes
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("how", ["stop", "crash", "recover"])
 def test_log_that_ends_within_effects_opens_without_them(how, tmp_path, monkeypatch):
     with within_effects(tmp_path / "live", monkeypatch) as nodes:
@@ -276,7 +277,6 @@ def test_effects_of_an_entry_are_not_skipped(caplog):
     assert "although it is in skip_entries" in caplog.text
 
 
-@pytest.mark.ci
 def test_effects_are_sent_in_datagrams():
     nodes, listed = free_addresses(3), {id: objects() for id in (1, 2, 3)}
     with ExitStack() as stack:

@@ -10,6 +10,8 @@ from totora import Client, CommandInterrupted
 from totora.state.execution import usage, waiting
 from totora.state.execution.order import CONFIRMATION_NS, CallOrder
 
+pytestmark = pytest.mark.slow
+
 SHAPES = {"one proposal": 1_000, "several": 7, "single calls": 1}
 """How many calls of a flood are started together."""
 

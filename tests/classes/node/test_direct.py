@@ -17,6 +17,8 @@ from totora import Client, ConfigurationError, Node, Replicated, command, query
 from totora.objects import Counter
 from totora.sim import Cluster
 
+pytestmark = pytest.mark.slow
+
 elsewhere: Final = Counter("elsewhere")
 """A client in the same process carries out the calls of this object."""
 

@@ -10,7 +10,7 @@ from support.waiting import HANG_S, eventually, eventually_in_thread, run
 from totora import LocalFailure, Node, Replicated, Settings, Table, Transactional, command, migration, query
 from totora.classes.transactions.running import RUNNING
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 
 class Ledger(Transactional):

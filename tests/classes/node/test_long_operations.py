@@ -21,6 +21,8 @@ from totora.state.machine import steps
 from totora.state.machine.steps import Steps, in_steps
 from totora.state.replica import replica
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = Settings(request_timeout_s=HANG_S)
 
 BLOCKED = {}

@@ -21,6 +21,8 @@ from tests.machinery.nodes import QUICK
 from totora import ConfigurationError, Node, Replicated, SnapshotFailed, command
 from totora.classes.values.attributes import Attribute
 
+pytestmark = pytest.mark.slow
+
 ReplicatedT = TypeVar("ReplicatedT", bound=Replicated)
 
 

@@ -61,6 +61,7 @@ class Inventory(Replicated):
         return self.stock[sku]
 
 
+@pytest.mark.slow
 def test_node_and_client_get_same_results_and_errors() -> None:
     """Errors of the user's own package are restored, even if there are also objects of totora."""
 
@@ -132,6 +133,7 @@ class Predicates(Replicated):
         return sum(map(test, self.lines))
 
 
+@pytest.mark.slow
 def test_nodes_and_clients_refuse_the_same_arguments() -> None:
     async def scenario() -> None:
         nodes = free_addresses(1)
@@ -155,6 +157,7 @@ def test_nodes_and_clients_refuse_the_same_arguments() -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_node_and_client_agree_on_wrong_annotation() -> None:
     """A command that was carried out must not look as if it had failed."""
 
@@ -182,6 +185,7 @@ def test_node_and_client_agree_on_wrong_annotation() -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_node_takes_arguments_that_cannot_be_sent() -> None:
     """Only clients must encode the arguments of queries, so only they refuse this object."""
     with pytest.raises(ConfigurationError, match="not supported"):
@@ -196,6 +200,7 @@ def test_node_takes_arguments_that_cannot_be_sent() -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_blocking_calls_from_threads() -> None:
     nodes = free_addresses(1)
     here, there = Inventory(), Inventory()
@@ -222,6 +227,7 @@ def test_node_has_a_machine_or_objects() -> None:
         Node(1, free_addresses(1), machine=Inventory(), objects=[Inventory()])  # type: ignore[arg-type]
 
 
+@pytest.mark.slow
 def test_dictionary_of_typed_values() -> None:
     async def scenario() -> None:
         nodes = free_addresses(1)
@@ -260,6 +266,7 @@ def test_dictionary_of_typed_values() -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_stale_watch_reports_oldest_revision() -> None:
     async def scenario() -> None:
         nodes = free_addresses(1)
@@ -314,6 +321,7 @@ def test_set_and_a_counter() -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [Dict, Set, Queue])
 def test_values_of_another_type_are_refused_before_they_are_mixed(kind: Any) -> None:
     """The error contains the name of the object and both types. Another client of the same cluster continues."""
@@ -335,6 +343,7 @@ def test_values_of_another_type_are_refused_before_they_are_mixed(kind: Any) -> 
     run(scenario())
 
 
+@pytest.mark.slow
 def test_peer_with_other_value_type_is_refused() -> None:
     async def scenario() -> None:
         nodes = free_addresses(2)
@@ -347,6 +356,7 @@ def test_peer_with_other_value_type_is_refused() -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_undecodable_value_is_reported() -> None:
     async def scenario() -> None:
         nodes = free_addresses(1)

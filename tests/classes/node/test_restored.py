@@ -41,6 +41,7 @@ class Objects:
             return await self.prices.put("pear", "new"), held.token, await self.jobs.put("new")
 
 
+@pytest.mark.slow
 def test_numbers_issued_after_backup_are_not_reused(tmp_path: Path) -> None:
     """This also applies to a new member, to a second backup, and to another cluster from the same backup."""
 
@@ -85,6 +86,7 @@ def test_numbers_issued_after_backup_are_not_reused(tmp_path: Path) -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_reader_continues_or_gets_compacted(tmp_path: Path) -> None:
     """A reader that has read only entries of the backup misses nothing. Otherwise, it gets an error and must start again."""
 
@@ -117,6 +119,7 @@ def test_reader_continues_or_gets_compacted(tmp_path: Path) -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_recovery_skips_numbers_of_lost_members(tmp_path: Path) -> None:
     async def scenario() -> None:
         addresses = free_addresses(1)
@@ -134,6 +137,7 @@ def test_recovery_skips_numbers_of_lost_members(tmp_path: Path) -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_watcher_detects_restore(tmp_path: Path) -> None:
     async def scenario() -> None:
         addresses = free_addresses(1)

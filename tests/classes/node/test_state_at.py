@@ -14,7 +14,7 @@ from tests.cli.shell import totora
 from totora import Compacted, Node, OutOfRange, Replicated, Settings, command, query, state_at
 from totora.objects import Locks
 
-pytestmark = pytest.mark.usefixtures("no_periodic_notes")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_periodic_notes")]
 
 
 class Ledger(Replicated):

@@ -10,6 +10,8 @@ from tests.released.release import RELEASES, programs, python
 from totora import Baseline, ConfigurationError, Node, state_at
 from totora.objects import Dict
 
+pytestmark = pytest.mark.slow
+
 
 def test_backup_has_the_types_of_values(tmp_path):
     nodes = free_addresses(1)
@@ -56,7 +58,6 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("release", RELEASES)
 def test_earlier_release_reads_renamed_fields(release, tmp_path):
     source, nodes = programs(tmp_path / "release", release) / "src", free_addresses(1)

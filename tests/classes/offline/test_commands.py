@@ -16,6 +16,8 @@ from totora.cli.records.line_format import LineFormat
 from totora.objects import Dict
 from totora.schema.depth import DEPTH_MAX
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def shop():
@@ -198,7 +200,6 @@ BAD_LINES = [
 ]
 
 
-@pytest.mark.ci
 def test_a_bad_line_is_refused_by_its_number_and_nothing_is_written(shop, file):
     good = saved(file, [account(f"k{number}", 1) for number in range(CHANGES_MAX + 1)]).read_bytes()
     before = shop.records()

@@ -14,6 +14,8 @@ from totora.machines import Objects
 from totora.objects import Dict
 from totora.sim import World
 
+pytestmark = pytest.mark.slow
+
 NAMES = (("Ledger", "accounts"), ("prices", ""))
 DECODED = Counter()
 

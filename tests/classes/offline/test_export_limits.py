@@ -15,6 +15,8 @@ from totora.cli.records.line_memory import excess_mib
 from totora.config import ENTRY_BYTES_MAX
 from totora.objects import Counter, Dict
 
+pytestmark = pytest.mark.slow
+
 
 class Notes(Transactional):
     texts: Table[str, str]
@@ -29,7 +31,6 @@ def notes():
     return [Notes(), Dict(str, "pages")]
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(
     ("text", "times"),
     [
@@ -84,7 +85,6 @@ def test_large_row_is_refused_first_if_every_node_executes(tmp_path):
         assert cluster.records() == []
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(
     "item", ["[]", "{}", "0.1", "[[[[0]]]]", f'"{"x" * 100}"', '{"a":0.1}'], ids=range(6)
 )
@@ -139,7 +139,6 @@ def some():
     return [Counter("visits")]
 
 
-@pytest.mark.ci
 def test_export_names_what_is_not_in_force_or_not_among_its_objects(tmp_path):
     nodes, settings = free_addresses(1), Settings(request_timeout_s=HANG_S, hold=True)
     for program in first, second:

@@ -63,6 +63,7 @@ def test_only_an_edited_line_is_refused_if_each_decoding_changes_the_value():
         rows.imported(line)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SAMPLES)
 def test_written_data_has_the_digest_of_its_value(name):
     hint, make = SAMPLES[name]
@@ -90,6 +91,7 @@ def flags(number):
     return {name: 0.1 for bit, name in enumerate(FLAGS) if number >> bit & 1}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("hint", "member"),
     [(Flags, lambda n: {"flag0": n + 0.1}), (Flags, flags), (Person, lambda n: {"name": f"a{n}"})],
@@ -158,6 +160,7 @@ def rotating():
     return [Dict(Rotating, "values"), Set(Growing, "members")]
 
 
+@pytest.mark.slow
 def test_unedited_export_changes_nothing_if_each_decoding_changes_the_value(tmp_path):
     with running(rotating) as cluster:
         cluster.objects[0].put.wait("a", Rotating([0.1, 0.2, 3], Cat(), {}))

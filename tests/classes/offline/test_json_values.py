@@ -17,6 +17,7 @@ from totora.schema.json_scalars import parse
 from totora.schema.json_values import JsonForm
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SAMPLES)
 def test_a_value_is_read_as_it_was_written(name):
     hint, make = SAMPLES[name]
@@ -73,6 +74,7 @@ class Ticket:
     id: UUID = field(default_factory=uuid4)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("hint", "text", "message"),
     [

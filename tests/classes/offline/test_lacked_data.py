@@ -10,7 +10,7 @@ from support.waiting import HANG_S
 from tests.classes.offline.shop import Running
 from totora import Node, Settings, Table, Transactional, command, query
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 
 def shop_with(*fields):

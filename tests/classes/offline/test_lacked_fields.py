@@ -9,6 +9,8 @@ from tests.classes.offline.shop import Ledger, Running, saved
 from totora import Node, Settings
 from totora.objects import Dict
 
+pytestmark = pytest.mark.slow
+
 Old = msgspec.defstruct("Price", [("cents", int)])
 New = msgspec.defstruct("Price", [("cents", int), ("note", str, "")])
 
@@ -17,7 +19,6 @@ def objects(kind=Old):
     return [Ledger(), Dict(kind, "prices")]
 
 
-@pytest.mark.ci
 def test_import_into_a_dictionary_needs_all_its_fields(tmp_path):
     for kind in Old, New, Old:
         made, nodes = objects(kind), free_addresses(1)

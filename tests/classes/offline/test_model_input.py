@@ -97,6 +97,7 @@ def with_one_invalid_field(data):
         yield json.loads(first + "".join(rest))
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:use another field")
 @pytest.mark.parametrize("seed", range(12))
 def test_generated_models_are_stored_as_given_or_refused(seed):
@@ -149,6 +150,7 @@ class Size(enum.Enum):
         return cls.OTHER
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("hint", "data", "message"),
     [

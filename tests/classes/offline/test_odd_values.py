@@ -9,9 +9,10 @@ import pytest
 
 from tests.classes.offline.shop import running
 from tests.cli.in_process import invoke
-from tests.machinery.levels import by_level
 from totora import RaftError, Replicated, Table, Transactional, command, query
 from totora.objects import Counter, Dict, Queue, Set
+
+pytestmark = pytest.mark.slow
 
 ODD = {
     "large": (int, 2**64),
@@ -103,8 +104,7 @@ def without_stamps(text):
     return [json.loads(line) | {"exported": None} for line in text.splitlines()]
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize("odd", list(ODD)[: by_level(quick=5, ci=len(ODD))])
+@pytest.mark.parametrize("odd", list(ODD)[: len(ODD)])
 def test_value_is_kept_or_refused_by_name(odd, tmp_path, monkeypatch):
     hint, value = ODD[odd]
     monkeypatch.setitem(globals(), "objects", lambda: program(hint, value))

@@ -23,6 +23,8 @@ from totora.cli.records import importing, line_memory
 from totora.objects import Counter
 from totora.offline.points import find_point
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(autouse=True)
 def folder(tmp_path, monkeypatch):
@@ -39,7 +41,6 @@ def restore(at, name="new"):
     return invoke("restore", "now.backup", f"--at={at}", f"--data={name}", "--id=1", "--write")
 
 
-@pytest.mark.ci
 def test_procedure_of_the_manual_under_traffic_and_across_a_snapshot():
     page, printed, is_done = (ROOT / "docs/guide/undo.md").read_text(), "", threading.Event()
     expected = {id: f"old {id}" for id in range(-1_500, 0)}
@@ -78,7 +79,6 @@ def test_procedure_of_the_manual_under_traffic_and_across_a_snapshot():
         assert set(range(-1_500, 0)) <= site.names().keys() <= expected.keys()
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("has_end", [False, True])
 def test_each_history_of_a_record(site, has_end):
     """A key has a step during the mistake, and two after it. The last one follows the export."""
@@ -199,7 +199,6 @@ def test_dry_run_and_import_agree_about_duplicates(site, seed, monkeypatch):
     assert codes == {0, 1}
 
 
-@pytest.mark.ci
 def test_more_rows_exchange_values_than_fit_into_a_transaction(site):
     names = {id: str(id) for id in range(1_001)}
     site.write(names)
@@ -298,7 +297,6 @@ def test_times_select_the_entries(site):
     assert site.names() == {1: "a"}
 
 
-@pytest.mark.ci
 def test_restore_gives_the_state_of_each_index(site):
     async def together():
         for each in [site.objects[0].write({id: str(id)}) for id in range(3)]:
@@ -330,7 +328,6 @@ def second():
     return [Migrated("names")]
 
 
-@pytest.mark.ci
 def test_bad_migration_is_undone():
     with running(first, "data") as site:
         site.write({1: "a"})
@@ -370,7 +367,6 @@ def deleted_in_version_1():
         return f"--until={site.index()}"
 
 
-@pytest.mark.ci
 def test_row_that_has_missed_a_migration_is_refused_until_it_is_converted():
     def refused(*words):
         before = site.names()
@@ -394,7 +390,6 @@ def test_row_that_has_missed_a_migration_is_refused_until_it_is_converted():
         refused()
 
 
-@pytest.mark.ci
 def test_version_without_a_migration_needs_no_conversion():
     until = deleted_in_version_1()
     with running(extended, "data") as site:

@@ -67,6 +67,7 @@ def write(whole, *changes, version=1, rules=RULES, names=NAMES):
         return whole.program.records.write.direct(version, names, changes, False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "row"),
     [
@@ -109,6 +110,7 @@ def test_a_value_is_written_as_the_version_in_force_reads_it():
     assert b"note" in source.encode(encode("ann"), Second(5, note="a"), 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "row", "version", "must_wait"),
     [

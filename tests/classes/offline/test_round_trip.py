@@ -7,10 +7,12 @@ import pytest
 
 from tests.classes.offline.samples import SAMPLES, described, integer, pair, text
 from tests.classes.offline.shop import running
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
 from totora import Table, Transactional, command
 from totora.classes.declaring.tables.store import stores_of
 from totora.objects import Counter, Dict, Set
+
+pytestmark = pytest.mark.slow
 
 KEYS = [
     (str, text),
@@ -64,8 +66,7 @@ def state_of(made):
     return state
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=3)))
+@pytest.mark.parametrize("seed", marked(range(3), release_from=2))
 def test_an_empty_cluster_gets_equal_records(seed, tmp_path):
     file, rng = tmp_path / "records.jsonl", random.Random(seed)
     with running(lambda: filled(seed), name=f"{__name__}:objects") as first:

@@ -26,6 +26,8 @@ from totora.cli.support.exits import Failed
 from totora.objects import Dict
 from totora.schema.models import encode
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def file(tmp_path):

@@ -21,6 +21,7 @@ from tests.classes.offline import bank
 from tests.classes.offline.bank import running
 from tests.classes.offline.shop import saved
 from tests.cli.in_process import invoke
+from tests.machinery.marks import marked
 from totora import (
     Context,
     Events,
@@ -251,8 +252,8 @@ def check_history(site, seed):
         assert state_of(site) == state
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", marked(range(3), release_from=2))
 def test_generated_mistakes_are_undone_and_all_later_writes_are_reported(site, seed):
     for number in range(6):
         check_history(site, seed * 100 + number)
@@ -301,9 +302,9 @@ def check_busy_undo(site, rng, patch, is_in_round_trip):
     return len(kept)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize("is_in_round_trip", [False, True])
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", marked(range(2), release_from=1))
 def test_generated_writes_during_an_undo_are_kept_and_named(site, monkeypatch, seed, is_in_round_trip):
     rng, kept = random.Random(seed), 0
     for _ in range(5):
@@ -312,7 +313,7 @@ def test_generated_writes_during_an_undo_are_kept_and_named(site, monkeypatch, s
     assert kept
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize("is_in_round_trip", [False, True])
 @pytest.mark.parametrize(
     ("late", "changes_max", "names"),
@@ -341,6 +342,7 @@ def test_late_conflict_keeps_the_rows_that_need_its_unique_value(
         assert "only partly undone" in said
 
 
+@pytest.mark.slow
 def test_transaction_that_always_meets_a_write_is_divided(site, monkeypatch):
     async def overtaken(self, id, writes, *more, method=Cluster.undo):
         if len(writes) > 3:
@@ -353,6 +355,7 @@ def test_transaction_that_always_meets_a_write_is_divided(site, monkeypatch):
     assert numbers(site) == dict.fromkeys("abcdhi", 7)
 
 
+@pytest.mark.slow
 def test_equal_write_that_cannot_be_put_back_is_reported_at_the_end(site, monkeypatch):
     async def overtaken(*arguments, method=Cluster.undo):
         await site.book.do([("put", "numbers", ord("a"), next(values, 3))])
@@ -367,6 +370,7 @@ def test_equal_write_that_cannot_be_put_back_is_reported_at_the_end(site, monkey
     assert numbers(site) == {"a": 3, "b": 1}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("changes_max", [1, 1_000])
 def test_printed_command_takes_the_undo_back(site, monkeypatch, changes_max):
     monkeypatch.setattr(batching, "CHANGES_MAX", changes_max)
@@ -401,6 +405,7 @@ def test_later_deletion_of_a_missing_key_is_a_conflict(site):
     assert "was deleted later, by Book.discard" in site.run("undo", bad, "--write", code=1).stdout
 
 
+@pytest.mark.slow
 def test_earlier_rules_note_no_keys_and_the_plan_says_so(monkeypatch):
     class Later:
         UNCHANGED_KEYS = RULES + 1
@@ -415,6 +420,7 @@ def test_earlier_rules_note_no_keys_and_the_plan_says_so(monkeypatch):
         assert "0 conflicts" in said
 
 
+@pytest.mark.slow
 def test_plan_names_what_it_cannot_know_or_take_back(site):
     do(site, ("put", "records", 7, 1))
     bad = do(site, ("put", "records", 7, 2))
@@ -486,6 +492,7 @@ def test_interrupted_undo_continues_and_keeps_writes_in_between(site, monkeypatc
     assert numbers(site) == {"a": 5, "b": 1, "c": 1}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("changes_max", [2, 1_000])
 def test_unique_values_return_unless_another_row_has_taken_them(monkeypatch, changes_max):
     monkeypatch.setattr(batching, "CHANGES_MAX", changes_max)
@@ -521,6 +528,7 @@ def codes():
     return [Codes()]
 
 
+@pytest.mark.slow
 def test_deletion_of_a_key_that_the_table_refuses_is_ignored():
     with running(codes) as site:
         (table,) = site.objects
@@ -533,6 +541,7 @@ def test_deletion_of_a_key_that_the_table_refuses_is_ignored():
         assert "added 1" in site.undo(at, f"--until={bad}").stdout
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_timer", [False, True])
 @pytest.mark.parametrize("fetched_max", [1, 100])
 def test_equal_change_in_place_is_a_possible_conflict(site, monkeypatch, is_timer, fetched_max):
@@ -556,6 +565,7 @@ def test_equal_change_in_place_is_a_possible_conflict(site, monkeypatch, is_time
     assert [number for _, _, number in site.book.all.wait()[:3]] == [1, 2, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fetched_max", [1, 100])
 def test_import_returns_rows_that_were_only_fetched(site, monkeypatch, fetched_max):
     async def after_a_read(*arguments, method=Import.write):
@@ -576,6 +586,7 @@ def test_import_returns_rows_that_were_only_fetched(site, monkeypatch, fetched_m
     assert "totora undo" in said
 
 
+@pytest.mark.slow
 def test_scans_of_a_table_are_one_item_for_each_row_that_existed(site, monkeypatch):
     """Otherwise the time of a plan would grow with the product of rows and scans."""
 
@@ -598,6 +609,7 @@ def test_scans_of_a_table_are_one_item_for_each_row_that_existed(site, monkeypat
     assert "[4] was possibly written later, by 4 calls of Book.do" in said
 
 
+@pytest.mark.slow
 def test_fetch_that_is_newer_than_the_plan_does_not_stop_keep_written(site):
     bad = do(site, ("put", "records", 1, 1), ("put", "records", 2, 1))
     do(site, ("read", "records", 1, 0))
@@ -607,6 +619,7 @@ def test_fetch_that_is_newer_than_the_plan_does_not_stop_keep_written(site):
     assert site.book.all.wait() == [("last", 0, 0)]
 
 
+@pytest.mark.slow
 def test_conflict_with_an_undone_entry_names_its_remedy(site):
     put(site, a=1)
     first = do(site, ("clear", "numbers", 0, 0))
@@ -618,6 +631,7 @@ def test_conflict_with_an_undone_entry_names_its_remedy(site):
     assert numbers(site) == {"a": 1, "b": 1}
 
 
+@pytest.mark.slow
 def test_no_transaction_leaves_a_row_above_its_counter(site, monkeypatch):
     async def observed(*arguments, method=Cluster.undo):
         changed = await method(*arguments)
@@ -635,6 +649,7 @@ def test_no_transaction_leaves_a_row_above_its_counter(site, monkeypatch):
     assert [each for each in states if ("last", 0, 0) in each[0]] == [([("last", 0, 0)], 0)]
 
 
+@pytest.mark.slow
 def test_failed_undo_with_a_ready_made_object_has_written_nothing(site, monkeypatch):
     async def overtaken(*arguments, method=Cluster.undo):
         await site.prices.put("x", 7)
@@ -652,6 +667,7 @@ def test_failed_undo_with_a_ready_made_object_has_written_nothing(site, monkeypa
     assert site.prices.get.wait("x") == 7
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", [(), ("--data=now.backup",)])
 def test_writes_of_a_ready_made_object_are_undone_one_after_the_other(site, words):
     site.prices.put.wait("x", 1)
@@ -668,6 +684,7 @@ def printed_command(result):
     return shlex.split(result.stderr.partition(": totora ")[2].splitlines()[0])
 
 
+@pytest.mark.slow
 def test_printed_command_writes_the_plan_that_was_read(site):
     put(site, a=1)
     bad = put(site, a=2)
@@ -678,6 +695,7 @@ def test_printed_command_writes_the_plan_that_was_read(site):
     assert numbers(site) == {"a": 1, "g": 9}
 
 
+@pytest.mark.slow
 def test_conflict_that_is_newer_than_the_plan_is_not_overwritten(site):
     bad = put(site, a=1, b=1)
     put(site, a=2)
@@ -690,6 +708,7 @@ def test_conflict_that_is_newer_than_the_plan_is_not_overwritten(site):
     assert numbers(site) == {}
 
 
+@pytest.mark.slow
 def test_plan_warns_of_an_entry_that_is_only_partly_undone(site):
     whole = put(site, z=1)
     bad = do(site, ("put", "last", 0, 1), ("put", "numbers", 1, 1))
@@ -705,6 +724,7 @@ def test_plan_warns_of_an_entry_that_is_only_partly_undone(site):
 # -- entries and history
 
 
+@pytest.mark.slow
 def test_only_a_command_that_leaves_a_used_row_unchanged_has_a_note(site):
     """Nodes of all releases must decode the note as if it were not there."""
     do(site, ("put", "records", 1, 1), ("put", "numbers", 1, 1))
@@ -730,6 +750,7 @@ def test_only_a_command_that_leaves_a_used_row_unchanged_has_a_note(site):
     ]
 
 
+@pytest.mark.slow
 def test_mistake_on_both_sides_of_a_backup_is_replayed_once(site):
     site.visits.add.wait(100)
     first = put(site, a=1)
@@ -740,6 +761,7 @@ def test_mistake_on_both_sides_of_a_backup_is_replayed_once(site):
     assert site.visits.get.wait() == 100
 
 
+@pytest.mark.slow
 def test_calls_of_one_batch_are_distinguished(site):
     async def together():
         await asyncio.gather(*(site.book.do([("put", "numbers", 97 + each // 2, each)]) for each in range(6)))
@@ -768,6 +790,7 @@ def test_command_and_time_select_the_entries(site):
     assert site.book.all.wait() == [("numbers", 97, 1), ("last", 0, 1)]
 
 
+@pytest.mark.slow
 def test_wrong_selection_is_refused(site):
     bad = put(site, a=1)
     for words in (), ("--command=do",), (bad, "--from=1"), (bad, "--to=9"), ("5-3",), ("x",), ("0",):
@@ -779,7 +802,7 @@ def test_wrong_selection_is_refused(site):
     assert numbers(site) == {"a": 1}
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_backup_has_the_history_that_the_cluster_has_lost(site):
     put(site, a=1, b=1)
     first = put(site, a=2)
@@ -796,7 +819,7 @@ def test_backup_has_the_history_that_the_cluster_has_lost(site):
     assert "that time no more" in site.run("undo", "--from=2020-01-01T00:00Z", code=1).stderr
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_backup_of_another_cluster_or_history_is_refused():
     with running(objects, "data") as site:
         bad = put(started(site), a=1)
@@ -813,7 +836,7 @@ def test_backup_of_another_cluster_or_history_is_refused():
         assert "another cluster" in site.run("undo", bad, "--data=now.backup", code=1).stderr
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_member_with_the_longest_log_is_read():
     nodes, members = free_addresses(2), [objects(), objects()]
     listed = ",".join("{}={}:{}".format(id, *address) for id, address in nodes.items())
@@ -840,6 +863,7 @@ def only_ready_made():
     return [Dict(str, "prices")]
 
 
+@pytest.mark.slow
 def test_keys_get_their_former_expiry_also_without_transactional_classes():
     with running(only_ready_made) as site:
         (prices,) = site.objects
@@ -866,6 +890,7 @@ def small_dictionary_and_book():
     return Service(*only_ready_made(), Book(), settings=Settings(entry_max_bytes=2_000))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_book", [False, True])
 def test_value_that_cannot_be_sent_is_refused_before_any_write(has_book):
     def make():
@@ -889,6 +914,7 @@ def test_value_that_cannot_be_sent_is_refused_before_any_write(has_book):
         assert prices.get.wait("a") is None
 
 
+@pytest.mark.slow
 def test_plan_shows_a_change_of_the_expiry(site):
     site.prices.put.wait("x", 1, ttl_s=900)
     site.prices.put.wait("x", 1)
@@ -901,13 +927,14 @@ def test_plan_shows_a_change_of_the_expiry(site):
     assert " s -> never" in site.run("undo", done).stdout
 
 
+@pytest.mark.slow
 def test_commands_that_every_node_executes_are_refused():
     with running(bank.first, execute_on="all") as site:
         site.write({1: "a"})
         assert "every node executes" in site.run("undo", site.index(), "--write", code=1).stderr
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_rows_that_have_missed_a_migration_are_refused():
     with running(bank.first, "data") as site:
         site.write({1: "a", 2: "b"})
@@ -925,7 +952,7 @@ def test_rows_that_have_missed_a_migration_are_refused():
         assert site.names() == {2: "b"}
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_record_that_exceeds_an_entry_returns():
     with running(bank.first, entry_max_bytes=2_000) as site:
         site.words = (site.words[0], f"--objects={__name__}:small_entries", site.words[2])
@@ -962,6 +989,7 @@ def accounts_file(count):
     return saved(Path("accounts.jsonl"), lines)
 
 
+@pytest.mark.slow
 def test_dry_run_finds_a_duplicate_or_says_why_it_cannot(monkeypatch):
     async def refused(*_):
         raise InvalidRequest("it is refused")
@@ -977,6 +1005,7 @@ def test_dry_run_finds_a_duplicate_or_says_why_it_cannot(monkeypatch):
         assert "indexes of Ledger.accounts were not checked" in site.run(*words).stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("execute_on", ["leader", "all"])
 def test_dry_run_of_a_large_record_appends_nothing(execute_on):
     with running(bank.first, entry_max_bytes=2_000, execute_on=execute_on) as site:

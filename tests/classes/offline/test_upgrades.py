@@ -12,6 +12,8 @@ from tests.cli.in_process import invoke
 from totora import Client, Node, Settings, Table, Transactional, command, evolved
 from totora.objects import Dict
 
+pytestmark = pytest.mark.slow
+
 
 @dataclass
 class First:
@@ -80,7 +82,6 @@ def started(stack, nodes, folder, *programs):
     return Running(made[0], words)
 
 
-@pytest.mark.ci
 def test_the_previous_release_reads_what_was_imported_under_a_hold(tmp_path):
     nodes, file = free_addresses(1), tmp_path / "records.jsonl"
     with ExitStack() as stack:
@@ -96,7 +97,6 @@ def test_the_previous_release_reads_what_was_imported_under_a_hold(tmp_path):
         assert [each["value"] for each in started(stack, nodes, tmp_path, first).records()] == [{"cents": 7}]
 
 
-@pytest.mark.ci
 def test_an_import_waits_until_all_members_run_one_version(tmp_path):
     nodes = free_addresses(2)
     with ExitStack() as stack:
@@ -142,7 +142,6 @@ BOB = {"object": "Ledger", "attribute": "accounts", "key": "bob", "value": {"cen
 RATE = {"object": "Ledger", "attribute": "rates", "key": "euro", "value": 2}
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(
     ("third", "refusal"),
     [(first, "the members have different attributes"), (None, "node 3 does not answer"), (with_rates, None)],

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from tests.classes.holders import Booking, Paid, holder, restart
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from totora import ConfigurationError, SnapshotFailed, evolved
 from totora.classes.values.attributes import PART
 from totora.machines import Buckets, Objects
@@ -78,13 +78,14 @@ def random_state(rng):
     }
 
 
+@pytest.mark.slow
 def test_random_graphs_are_restored():
     hints = Team | None, Buckets[Member], dict[str, Team], list[str], list[Any]
     names = list(random_state(random.Random(0)))
     shop = holder(**{name: (hint, None) for name, hint in zip(names, hints, strict=True)})
     copy = type(shop)()
     writer, reader = Objects([shop]), Objects([copy])
-    for seed in range(by_level(quick=12, ci=40)):
+    for seed in range(sized(small=12, large=40)):
         vars(shop).update(random_state(random.Random(seed)))
         expected = graph([getattr(shop, name) for name in names], {})
         reader.restore(writer.capture(sort_sets=seed % 2 == 0).parts())
@@ -104,6 +105,7 @@ def ring(size):
     return teams
 
 
+@pytest.mark.slow
 def test_long_ring_in_a_collection():
     copy, _ = restart(holder(teams=(list[Team], ring(1_100))))
     assert all(one.parent is other for one, other in pairwise([*copy.teams, copy.teams[0]]))
@@ -140,6 +142,7 @@ def test_links_survive_edits():
     assert (row.next.id, row.next.back, row.new) == (2, row, None)
 
 
+@pytest.mark.slow
 def test_edits_that_lose_links_are_refused():
     with pytest.raises(ConfigurationError, match=r"row\.next\.previous.*removed="):
         restored_as(row_class("next", "last"))
@@ -158,6 +161,7 @@ class Person:
         return hash(self.name)
 
 
+@pytest.mark.slow
 def test_cycles_through_sets_are_restored():
     shop = holder(people=(list[Person], []), best=(set[Person], set()))
     writer, reader = Objects([shop]), Objects([copy := type(shop)()])
@@ -170,7 +174,7 @@ def test_cycles_through_sets_are_restored():
             for it in shop.people
         ], [it.name for it in shop.people if it.friends is shop.best]
 
-    for seed in range(by_level(quick=12, ci=40)):
+    for seed in range(sized(small=12, large=40)):
         rng = random.Random(seed)
         shop.people = people = [Person(name) for name in "abcde"]
         for person in people:
@@ -200,6 +204,7 @@ class Page(msgspec.Struct, eq=False):
     __post_init__ = Folder.__post_init__
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [Folder, Page])
 def test_post_init_does_not_run_again_in_a_cycle(kind):
     leaf = kind(kind(kind(None)))
@@ -217,6 +222,7 @@ def test_verification_of_single_parts_knows_the_cycle():
     assert seen == [1, 2]
 
 
+@pytest.mark.slow
 def test_cycles_that_cannot_be_saved_are_reported():
     person = Person("Ann")
     person.fixed = frozenset([person])

@@ -2,10 +2,14 @@
 
 from collections import Counter
 
+import pytest
+
 from tests.classes.generated import Values, described, program
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from totora import ConfigurationError, SnapshotFailed
 from totora.machines import Objects
+
+pytestmark = pytest.mark.slow
 
 
 def restored(value, writer, readers):
@@ -46,5 +50,5 @@ def outcomes(seed):
 
 
 def test_wide_values_change_nothing_else():
-    counts = Counter(each for seed in range(by_level(quick=30, ci=120)) for each in outcomes(seed))
+    counts = Counter(each for seed in range(sized(small=30, large=120)) for each in outcomes(seed))
     assert counts["restored"] > 0.75 * counts.total(), counts

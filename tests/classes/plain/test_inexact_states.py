@@ -18,6 +18,8 @@ from totora.raft.core import versions
 from totora.rules import Rule
 from totora.state.apply.checksum_entries import ChecksumEntry
 
+pytestmark = pytest.mark.slow
+
 
 class Status(StrEnum):
     OPEN = "open"

@@ -119,6 +119,7 @@ def state(replica):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("body", REORDERS + ALTERS + OTHERS)
 def test_restored_object_continues_like_the_original(body):
     original = filled(timers(body))
@@ -129,6 +130,7 @@ def test_restored_object_continues_like_the_original(body):
     assert Objects([replica]).checksums() == Objects([original]).checksums()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("body", ALTERS)
 def test_references_of_computed_attributes_stay_valid(body):
     original = filled(timers(f"self.last = self.jobs[-1:]\n {body}\n self.view = self.heap"))
@@ -138,6 +140,7 @@ def test_references_of_computed_attributes_stay_valid(body):
     assert replica.view is replica.heap
 
 
+@pytest.mark.slow
 def test_computed_positions_stay_valid():
     original = filled(timers("self.heap.sort(); self.at = {each: at for at, each in enumerate(self.heap)}"))
     replica = restored(original)
@@ -146,6 +149,7 @@ def test_computed_positions_stay_valid():
     assert "Timers.heap" not in Objects([restored(replica, timers("pass"))]).checksums()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("body", [*REORDERS, *ALTERS, *OTHERS, "self.jobs = deepcopy(self.jobs)"])
 def test_each_difference_that_stays_is_reported(body):
     original = filled(timers(f"{body}\n self.at = dict(enumerate(self.heap))"))
@@ -169,6 +173,7 @@ def test_constant_that_prepare_assigns_is_unchanged():
     assert (restored(original).heap, kind.EMPTY) == ([1], [])
 
 
+@pytest.mark.slow
 def test_prepare_may_convert_a_snapshot_of_an_earlier_release():
     replica = restored(
         filled(timers("pass")), timers("self.heap = [-each for each in self.heap]"), without="~"
@@ -178,6 +183,7 @@ def test_prepare_may_convert_a_snapshot_of_an_earlier_release():
     assert replica.__totora__.saved.changed_by_prepare == ["heap"]
 
 
+@pytest.mark.slow
 def test_new_attribute_that_prepare_fills_is_compared():
     class Timers(timers("self.numbers = sorted(self.due)")):
         numbers: list[int]
@@ -187,6 +193,7 @@ def test_new_attribute_that_prepare_fills_is_compared():
     assert "Timers.numbers" in Objects([replica]).checksums()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "body",
     [
@@ -204,6 +211,7 @@ def test_factories_that_prepare_supplies_stay(body):
     assert type(replica.by_tens[0]) is type(original.by_tens[0])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("model", [User, CheckedUser])
 @pytest.mark.parametrize("fields", [{}, {"is_online": True}])
 @pytest.mark.parametrize("cache", [None, {}])
@@ -250,6 +258,7 @@ def with_timers(service, body):
     return service.advance(8)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("body", [REORDERS[0], "self.jobs.sort(); self.at = list(self.jobs)"])
 def test_restore_raises_no_alarm(body):
     with Service() as service:
@@ -262,6 +271,7 @@ def test_restore_raises_no_alarm(body):
         assert bool(service.events("not_restorable")) == ("self.at" in body)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("body", [REORDERS[0], OTHERS[2], "fill(self); self.count = len(self.heap)"])
 def test_edit_keeps_the_order(body):
     with Service() as service:
@@ -270,6 +280,7 @@ def test_edit_keeps_the_order(body):
         assert not service.events("diverged")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("before", "after"),
     [
@@ -286,6 +297,7 @@ def test_edited_prepare_that_changes_the_state_is_refused(before, after):
         with_timers(service, before).stop(3).deploy(timers(after, "edited"), 3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("body", ALTERS[1:4:2])
 def test_changed_values_are_kept_and_reported(body):
     with Service() as service:
@@ -335,6 +347,7 @@ def shop_and_stock(hook):
     return Objects([shop, stock])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hook", ["prepare", "__post_init__"])
 def test_change_of_another_object_is_refused_or_reported(hook):
     capture = shop_and_stock(None).capture()

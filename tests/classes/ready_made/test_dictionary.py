@@ -99,6 +99,7 @@ def changes(one: Dictionary, since: int, prefix: str = "") -> Any:
             yield item.revision, item.key, None if item.is_gone else item.value
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_matches_dict_model(seed: int) -> None:
     """The commands are put, swap and delete.
@@ -190,6 +191,7 @@ def test_idle_watch_keeps_advancing() -> None:
 # -- components
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(
     st.lists(st.text("ab", max_size=4)),
@@ -216,6 +218,7 @@ def test_keys_stay_in_order(first: list[str], then: list[tuple[str, bool]], star
                 assert list(keys.after(start, inclusive=True)) == sorted(key for key in model if key >= start)
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(
     st.lists(st.tuples(st.sampled_from("abc"), st.integers(0, 9), st.sampled_from(["put", "drop", "pass"])))

@@ -14,13 +14,14 @@ import msgspec
 import pytest
 
 from tests.classes.holders import CONTAINERS, Booking, Paid, holder, restart
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from totora import Replicated, SnapshotFailed, command
 from totora.classes.plain import scan
 from totora.classes.values.attributes import PART
 from totora.machines import Buckets, Objects
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", CONTAINERS)
 def test_shared_object_keeps_identity(first):
     put, get = CONTAINERS[first]
@@ -36,6 +37,7 @@ def test_shared_object_keeps_identity(first):
         assert not losses
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", [make_dataclass, msgspec.defstruct])
 def test_frozen_record_keeps_identity(make):
     row = make("Row", [("id", int)], frozen=True, eq=False)
@@ -61,10 +63,11 @@ def random_values(rng):
     return values[-5:]
 
 
+@pytest.mark.slow
 def test_random_graphs_are_restored(monkeypatch):
     monkeypatch.setattr(scan, "CHUNK_VALUES_MAX", 3)
     shop = holder(values=(list[Any], []))
-    for seed in range(by_level(quick=100, ci=400)):
+    for seed in range(sized(small=100, large=400)):
         shop.values = random_values(random.Random(seed))
         copy, losses = restart(shop)
         assert (graph(copy.values, {}), losses) == (graph(shop.values, {}), []), seed
@@ -107,6 +110,7 @@ EXACT = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("container", CONTAINERS)
 def test_values_keep_their_classes(container):
     put, get = CONTAINERS[container]
@@ -130,6 +134,7 @@ def checked_class(make, hint, accepts):
             return msgspec.defstruct("Row", fields, namespace=hooks, array_like=True, frozen=True, tag=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", ["dataclass", "struct", "array struct"])
 def test_rejected_records_are_restored(make):
     """Each kind of value inside such a record, and such a record inside each container."""
@@ -197,6 +202,7 @@ class Summer(tzinfo):
         return timedelta(hours=2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("hint", "value", "loss"),
     [
@@ -228,6 +234,7 @@ def test_buckets_changed_in_place_during_a_snapshot():
     assert dict(copy.rows) == {"a": [1]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("left", [{}, {"b": 2, "c": 3}])
 def test_deleted_initial_items_stay_deleted(left):
     class Seeded(Replicated):
@@ -285,6 +292,7 @@ def containing_itself():
     return value
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", [Array, containing_itself, itertools.count(1 << 70).__next__])
 def test_incomparable_attribute_of_a_record_allows_snapshots(make):
     @dataclass
@@ -315,6 +323,7 @@ class CountedTable:
         self.count, self.words, self.alias = len(self.bookings), ("a", "b"), self.bookings
 
 
+@pytest.mark.slow
 def test_computed_attribute_that_would_keep_a_copy_is_a_loss():
     booking = Booking()
     shop = holder(all=(list[Booking], [booking]), tables=(list[Table], [Table([booking])]))

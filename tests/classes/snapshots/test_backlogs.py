@@ -22,6 +22,8 @@ from totora.raft.wire.results import encode_with_digests
 from totora.state.apply.parts import StateParts, parts_of
 from totora.state.machine.steps import STEP_ITEMS, finish
 
+pytestmark = pytest.mark.slow
+
 DAY_NS = 86_400 * 10**9
 RESULTS = encode_with_digests([None])[0]
 

@@ -43,6 +43,7 @@ class Ledger(Transactional):
             self.rows[number] = "abc"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("large_bytes", [pieces.LARGE_BYTES, 0], ids=["at once", "in pieces"])
 def test_restore_refuses_a_part_with_missing_or_extra_bytes(large_bytes, monkeypatch):
     monkeypatch.setattr(state, "LARGE_BYTES", large_bytes)

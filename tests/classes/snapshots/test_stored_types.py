@@ -11,6 +11,7 @@ import pytest
 
 from tests.classes.holders import only_command
 from tests.classes.records import NAMED, RECORDS, holder, in_state, struct
+from tests.machinery.marks import marked
 from tests.raft.storage.directory import files_of
 from tests.raft.storage.typed_logs import directory, opened
 from totora import (
@@ -29,6 +30,8 @@ from totora import (
 from totora.facade.machine_api import codec_of
 from totora.machines import Buckets, Objects
 from totora.objects import Counter, Dict, Locks, Queue, Set
+
+pytestmark = pytest.mark.slow
 
 
 def codec(*objects):
@@ -90,9 +93,8 @@ EDITS = {
 }
 
 
-@pytest.mark.parametrize("record", RECORDS)
+@pytest.mark.parametrize("record", marked(RECORDS, release_from=2))
 @pytest.mark.parametrize("edit", EDITS)
-@pytest.mark.sampled("record")
 def test_edit_keeps_values_or_is_refused(edit, record):
     fields, declaration, named, positional, error = EDITS[edit]
     old, new = RECORDS[record]([SEAT, PAID]), evolved(**declaration)(RECORDS[record](fields))

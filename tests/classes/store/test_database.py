@@ -8,6 +8,7 @@ from typing import Annotated
 from uuid import UUID
 
 import msgspec
+import pytest
 
 from tests.machinery import probe
 from totora import Table, Transactional, command
@@ -58,6 +59,7 @@ class Shop(Transactional):
         self.count += 1
 
 
+@pytest.mark.slow
 def test_process_without_the_application_gets_the_rows_and_checksums_of_the_leader():
     machine = Objects([shop := Shop()])
 

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from totora.classes.store import pieces
 from totora.classes.store.pieces import split
 
@@ -29,7 +29,8 @@ def sizes_of_pieces(value):
     return sizes
 
 
-@settings(max_examples=by_level(quick=30, ci=100), deadline=None)
+@pytest.mark.slow
+@settings(max_examples=sized(small=30, large=100), deadline=None)
 @given(
     value=st.one_of(
         st.dictionaries(texts, st.lists(st.integers(0, 1 << 40), max_size=5), max_size=60),
@@ -43,6 +44,7 @@ def test_collections_are_read_at_any_piece_size(value: Any, window_bytes: int) -
         sizes_of_pieces(value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("large", [{f"key {n}": n for n in range(70_000)}, list(range(1 << 20))])
 def test_piece_is_small(large: Any) -> None:
     assert max(sizes_of_pieces(large)) <= pieces.WINDOW_BYTES + 5

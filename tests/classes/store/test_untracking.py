@@ -45,6 +45,7 @@ def visits(root):
     return count
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hint", KEYS, ids=["UUID", "str", "tuple"])
 def test_collection_visits_chunks_instead_of_rows(hint):
     def new():

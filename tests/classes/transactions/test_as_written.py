@@ -90,9 +90,8 @@ def outcome(place, value):
     return None
 
 
-@pytest.mark.parametrize(
-    "seeds", [range(15), pytest.param(range(15, 150), marks=pytest.mark.ci)], ids=["few", "many"]
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("seeds", [range(15), range(15, 150)], ids=["few", "many"])
 def test_generated_value_is_read_back_unchanged_or_refused_everywhere(seeds):
     counts = Counter()
     for seed in seeds:
@@ -133,6 +132,7 @@ class Team:
     notes: dict[str, Any] = dataclasses.field(default_factory=dict)
 
 
+@pytest.mark.slow
 @everywhere
 @pytest.mark.parametrize(
     ("team", "text"),
@@ -155,6 +155,7 @@ class Box(Generic[T]):
     item: T
 
 
+@pytest.mark.slow
 @everywhere
 @pytest.mark.parametrize(
     ("hint", "value", "expected"),
@@ -185,6 +186,7 @@ def test_initial_value_may_be_anything_that_some_rules_accept(rules):
     assert (machine.replica.tags, machine.replica.names, machine.replica.total) == (["a"], [], Decimal(0))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [tuple, deque])
 def test_record_in_two_rows_is_found_in_any_sequence(kind):
     place, shared = Row(Sequence[Box[int]]), Box(1)
@@ -217,6 +219,7 @@ FAILURES = {
 }
 
 
+@pytest.mark.slow
 @everywhere
 @pytest.mark.parametrize("failure", FAILURES.values(), ids=list(FAILURES))
 @pytest.mark.parametrize("hook", ["__post_init__", "__hash__", "__eq__", "__getattribute__"])
@@ -241,6 +244,7 @@ class Document:
         json.loads(self.text)
 
 
+@pytest.mark.slow
 @everywhere
 def test_refusal_names_the_record_that_has_raised(place):
     value = Box([Document("1"), Document("2")])
@@ -262,6 +266,7 @@ def chain_of(length):
     return value
 
 
+@pytest.mark.slow
 @everywhere
 def test_value_may_have_200_levels(place):
     place = place(Link)
@@ -289,6 +294,7 @@ def test_node_with_too_small_a_stack_does_not_decide():
         sys.setrecursionlimit(limit)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", [Job, Timer])
 @pytest.mark.parametrize(
     ("hint", "build"),
@@ -308,6 +314,7 @@ def test_bytes_do_not_depend_on_the_order_of_sets(place, hint, build):
     assert len({place.stored(build(members)) and place.encoded for members in (one, other)}) == 1
 
 
+@pytest.mark.slow
 def test_order_of_a_set_does_not_depend_on_an_added_field():
     def encoded(kind):
         place = Job(frozenset[kind])
@@ -326,6 +333,7 @@ def test_bytes_of_a_job_do_not_depend_on_unset_fields():
     assert len({place.stored(each) and place.encoded for each in (kind(), kind(0.0), unset)}) == 1
 
 
+@pytest.mark.slow
 @everywhere
 def test_model_keeps_its_unset_fields_and_untyped_tuple(place):
     kind = pydantic.create_model("Work", args=(tuple[Any, ...], ()), name=(str, ""), mail=(str, ""))
@@ -333,6 +341,7 @@ def test_model_keeps_its_unset_fields_and_untyped_tuple(place):
     assert read.model_dump(exclude_unset=True) == {"args": ("ann", 1), "name": ""}
 
 
+@pytest.mark.slow
 @everywhere
 def test_earlier_rules_keep_their_effect(place):
     changed = Team(notes={"colour": Colour.RED}, ranks=defaultdict(int))
@@ -346,6 +355,7 @@ def test_earlier_rules_set_all_fields_of_a_job():
     assert Job(kind, FORMER).stored(kind()).model_fields_set == {"name"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("hint", "default"), [(set[int], frozenset()), (Decimal, 0), (Any, Colour.RED)])
 def test_default_of_another_class_does_not_decide(hint, default):
     """A replica whose row is older than the field reads the default, and another one reads the annotated class."""

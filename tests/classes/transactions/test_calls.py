@@ -75,6 +75,7 @@ CHANGES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("body", CHANGES.values(), ids=list(CHANGES))
 def test_query_cannot_change_the_state(body):
     machine = everything()
@@ -107,6 +108,7 @@ def asking(machine, body, before=lambda self: None):
     return results[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CHANGES | CHANGES_IN_PLACE)
 @pytest.mark.parametrize("read", [lambda self: None, lambda self: (self.names, self.rows["a"])])
 def test_query_that_a_command_calls_cannot_change_the_state(name, read):
@@ -155,6 +157,7 @@ def test_command_of_a_class_in_conversion_keeps_the_changes_of_a_nested_transact
     assert (counts.counts["a"], machine.replica.rows["new"]) == ([1, 1], [1, 2])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", [iter, reversed])
 @pytest.mark.parametrize("items", [lambda table: table, lambda table: table.items()], ids=["keys", "items"])
 def test_loop_ends_after_clear_however_the_rows_are_divided(order, items):
@@ -192,6 +195,7 @@ def test_query_changes_only_its_copies():
     assert (machine.replica.names, machine.replica.rows["a"]) == (["b", "a"], [1])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("body", "message"),
     [
@@ -226,6 +230,7 @@ def test_nested_calls_see_the_changes_so_far():
     assert seen == [None, 1, 0]
 
 
+@pytest.mark.slow
 def test_caught_error_of_a_nested_command_fails_the_outer_one():
     def body(self):
         with suppress(ValueError):
@@ -279,6 +284,7 @@ def test_job_goes_to_the_queue_of_the_executing_node():
     assert (ids, list(machine.replica.jobs.machine.jobs), handle.machine.jobs) == ([1, 2], [1, 2], {})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("job", "error"), [(1, InvalidRequest), ("x" * (2 << 20), EntryTooLarge)], ids=["other type", "too large"]
 )
@@ -307,6 +313,7 @@ ORDERED = pytest.mark.parametrize(
 """Earlier rules also accept a set for a list."""
 
 
+@pytest.mark.slow
 @ORDERED
 def test_equal_jobs_have_equal_bytes(rules, hint):
     """Replicas compare them. The two sets of integers have different orders."""
@@ -323,6 +330,7 @@ def test_equal_jobs_have_equal_bytes(rules, hint):
     assert job_bytes(first, first(size=1), rules) == job_bytes(later, later(size=1), rules)
 
 
+@pytest.mark.slow
 @ORDERED
 def test_set_in_a_timer_or_an_event_has_the_same_order_on_all_replicas(rules, hint):
     def keep(self, items: hint) -> None:

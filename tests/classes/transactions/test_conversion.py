@@ -59,6 +59,7 @@ def outcome(machine, operation, key):
     return found, machine.ask(lambda self: list(self.rows.items()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_table_behaves_like_the_dictionary_of_other_members(seed):
     rng, old, new = random.Random(seed), plain(), converting()
@@ -70,6 +71,7 @@ def test_table_behaves_like_the_dictionary_of_other_members(seed):
             old, new = restored(plain(), new), restored(converting(), rng.choice((old, new)))
 
 
+@pytest.mark.slow
 def test_large_table_keeps_its_order_in_snapshots_until_the_conversion_is_in_force():
     keys, old = random.Random(1).sample(range(2_000), 2_000), plain()
     old.change(lambda self: self.rows.update(dict.fromkeys(keys, 1)))

@@ -63,6 +63,7 @@ def test_an_argument_is_copied_without_a_warning():
     assert vars(duplicate)["tags"] == {"a"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("execute_on", ["leader", "all"])
 def test_a_call_with_an_idempotency_key_takes_effect_once(execute_on):
     async def put_twice(shop):
@@ -75,6 +76,7 @@ def test_a_command_whose_query_changes_the_model_still_succeeds_on_every_node():
     assert result_of(lambda shop: shop.put_and_mark(), "all") == 1
 
 
+@pytest.mark.slow
 def test_a_repeating_timer_works_at_the_leader_and_still_fails_on_every_node():
     assert result_of(lambda shop: shop.repeat(), "leader") is None
     with pytest.raises(Exception, match=r"AttributeError|^tags$"):

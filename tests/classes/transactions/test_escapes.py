@@ -110,6 +110,7 @@ USES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("use", USES)
 def test_helper_thread_is_refused(shop, use):
     for method in shop.change, shop.look:
@@ -118,6 +119,7 @@ def test_helper_thread_is_refused(shop, use):
                 run(method, lambda self, helper=helper: helper(lambda: USES[use](self)))
 
 
+@pytest.mark.slow
 def test_query_from_a_helper_does_not_miss_the_changes_of_its_command(shop):
     left = shop.left.using(timeout_s=0.02)
     for ask in left.wait, lambda: asyncio.run(left.run()):
@@ -126,6 +128,7 @@ def test_query_from_a_helper_does_not_miss_the_changes_of_its_command(shop):
     assert in_pool(shop.left.wait) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 @pytest.mark.parametrize("helper", [in_pool, lambda function: function()])
 def test_forked_child_is_refused(shop, helper):
@@ -166,6 +169,7 @@ ITERATORS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ITERATORS)
 def test_kept_iterator_is_refused(shop, kind):
     kept = []
@@ -175,6 +179,7 @@ def test_kept_iterator_is_refused(shop, kind):
             run(shop.change, lambda _: next(kept.pop()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("part", "change"),
     [
@@ -205,6 +210,7 @@ def test_kept_record_can_be_assigned_again(shop):
     assert shop.left.wait() == 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", [lambda item: item, lambda item: item.tags])
 def test_every_record_of_a_large_cache_is_watched(shop, part):
     kept = []
@@ -219,6 +225,7 @@ def test_every_record_of_a_large_cache_is_watched(shop, part):
     run(shop.change, lambda self: self.stock.clear())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at", [0, 9, 19])
 @pytest.mark.parametrize(
     "scan", [lambda self: self.sizes.values(), lambda self: (each.tags for each in self.by_count)]
@@ -237,6 +244,7 @@ def test_value_from_any_part_of_a_long_scan_is_watched(shop, scan, at, monkeypat
     run(shop.change, lambda self: self.stock.clear())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_cycles", [False, True])
 def test_long_scan_frees_the_records_that_its_query_has_dropped(has_cycles):
     scanned, kept = Scanned(frozenset({Item, dict, list}), is_flat=False), []
@@ -248,6 +256,7 @@ def test_long_scan_frees_the_records_that_its_query_has_dropped(has_cycles):
     assert {*map(id, kept)} <= {*map(id, scanned.noted)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("link", [lambda item: None, lambda item: item, lambda item: lambda: item])
 def test_dropped_records_are_freed_also_in_a_cycle(link):
     held, kept = Held(frozenset({Item, dict, list})), []
@@ -285,6 +294,7 @@ def test_private_attribute_of_a_dropped_cycle_is_no_part():
     assert id(statistics) not in held.values
 
 
+@pytest.mark.slow
 def test_long_scan_frees_cycles_also_if_its_query_keeps_their_parts():
     scanned, kept = Scanned(frozenset({Item, dict, list}), is_flat=False), []
     most_items = 0
@@ -326,6 +336,7 @@ def test_kept_parts_of_many_rows_are_found_in_short_steps(monkeypatch):
     assert max(step_sizes) <= 100
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("raises", [False, True])
 @pytest.mark.parametrize(
     "change",
@@ -415,6 +426,7 @@ def test_migration_that_keeps_all_records_compares_each_only_a_few_times(monkeyp
     assert 200 <= len(compared) < 10 * 200
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at", range(1, 9))
 @pytest.mark.parametrize("which", [0, -1])
 def test_migration_cannot_change_the_record_of_an_earlier_row(at, which):

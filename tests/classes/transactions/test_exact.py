@@ -57,7 +57,8 @@ def verdicts(hint, values):
     return [bool(is_exact(value)) for value in values]
 
 
-@pytest.mark.parametrize("seeds", [60, pytest.param(600, marks=pytest.mark.ci)])
+@pytest.mark.slow
+@pytest.mark.parametrize("seeds", [60, 600])
 def test_generated_values_have_the_same_outcome(seeds):
     counts = Counter()
     for seed in range(seeds):
@@ -99,6 +100,7 @@ SINGLE = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "hint",
     [
@@ -195,6 +197,7 @@ RECORDS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", list(dict.fromkeys(map(type, RECORDS))))
 def test_each_record_has_the_same_outcome(kind):
     values = [*RECORDS, Private(), None, {}, {"n": 1, "more": 2}]
@@ -213,6 +216,7 @@ def test_decoded_model_has_the_state_that_pickle_would_give(kind):
             assert (one.__getstate__(), list(vars(one))) == (expected.__getstate__(), ["n", "note"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["type", "name1", "kind0", "class", "a b", "x) or (1", "{0}", "\ufb01"])
 def test_name_of_a_field_is_only_data(name):
     kinds = [pydantic.create_model("Odd", **{name: (int, ...), "last": (str, ...)})]
@@ -242,6 +246,7 @@ def test_usual_records_are_recognized_unless_they_are_deep():
     assert verdicts(Page[Order], [Page(orders[:2], "a", None)]) == [True]
 
 
+@pytest.mark.slow
 def test_plain_data_in_place_of_any_has_the_same_outcome():
     parts = [*SINGLE, Point(1), {1: 1}, {UNSET_KEY: ["a"]}]
     values = [{"a": [{"b": 1}, "c"]}, *({"a": [part, {"b": part}]} for part in parts)]

@@ -9,6 +9,8 @@ import pytest
 from support.group_counts import GroupCount, Work, count_group
 from support.source import SOURCE, source_path
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def single() -> GroupCount:

@@ -6,13 +6,13 @@ import random
 import pytest
 
 from tests.classes.transactions.bank import KEYS, STEPS, Bank, Failure, Model, started, state_of
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
 from totora import InvalidRequest
 from totora.classes.declaring.tables.store import stores_of
 from totora.classes.store.containers import rows
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=3, ci=20)))
+@pytest.mark.parametrize("seed", marked(range(20), release_from=3))
 def test_commands_take_effect_completely_or_not_at_all(seed, monkeypatch):
     monkeypatch.setattr(rows, "CHUNK_MAX", 4)
     rng, model = random.Random(seed), Model()

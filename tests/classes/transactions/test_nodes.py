@@ -21,6 +21,8 @@ from totora import (
 )
 from totora.objects import Queue
 
+pytestmark = pytest.mark.slow
+
 
 @dataclass
 class Account:

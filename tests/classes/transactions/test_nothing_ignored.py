@@ -55,6 +55,7 @@ ASSIGNMENTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("assign", ASSIGNMENTS.values(), ids=list(ASSIGNMENTS))
 def test_each_kind_of_assignment_is_part_of_the_transaction(assign):
     machine = Running(holder(daily=int))
@@ -67,6 +68,7 @@ def test_each_kind_of_assignment_is_part_of_the_transaction(assign):
     assert Running(holder(daily=int)).restore(machine).replica.daily == 7
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "change",
     [
@@ -135,6 +137,7 @@ def set_up():
 SET_UP = ({"ann": 103, "bob": 15}, ["root"], 3)
 
 
+@pytest.mark.slow
 def test_assignments_before_the_first_use_are_kept():
     assert Machine(Ledger()).restore(Machine(set_up())).objects.objects["Ledger"].state.direct() == SET_UP
     service = Service(ledger := set_up())
@@ -234,6 +237,7 @@ NOT_ASSIGNED = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("use", [lambda ledger: ledger.state.direct(), started])
 @pytest.mark.parametrize(
     "change",
@@ -262,6 +266,7 @@ def test_changes_in_place_before_the_first_use_are_not_encoded_one_by_one(monkey
     assert len(encoded) < 10
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", ASSIGNED)
 def test_log_of_earlier_rules_is_replayed_if_each_change_was_assigned(change, monkeypatch):
     change(ledger := set_up())
@@ -269,6 +274,7 @@ def test_log_of_earlier_rules_is_replayed_if_each_change_was_assigned(change, mo
     assert started(ledger) != SET_UP
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", NOT_ASSIGNED)
 def test_log_of_earlier_rules_is_not_replayed_from_another_first_state(change, monkeypatch, tmp_path):
     change(ledger := set_up())
@@ -280,6 +286,7 @@ def test_log_of_earlier_rules_is_not_replayed_from_another_first_state(change, m
         ledger.state.wait()
 
 
+@pytest.mark.slow
 def test_new_cluster_of_three_begins_with_the_changes_in_place():
     def machine():
         (ledger := Ledger()).admins.append("root")
@@ -315,6 +322,7 @@ def test_copy_does_not_stand_for_the_object_of_the_node():
     assert not machine.replica.rows
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wrap", [lambda rows: rows, MappingProxyType, ChainMap])
 def test_table_inside_a_row_is_refused(wrap):
     machine = Running(holder(rows=Table[int, int], closed=Table[int, Mapping[int, int]]))
@@ -347,6 +355,7 @@ def test_rows_that_are_older_than_a_field_do_not_share_its_list():
     assert [each.tags for each in new.replica.rows.values()] == [["vip"], []]
 
 
+@pytest.mark.slow
 def test_command_at_the_leader_can_try_a_change_on_a_copy_of_its_object():
     class Planner(Transactional):
         rows: Table[int, int]
@@ -383,6 +392,7 @@ def with_options(name, base, rules):
     return machine, lambda: machine.change(lambda self: OPTIONS[name](self, jobs))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("base", [Transactional, Replicated])
 @pytest.mark.parametrize("name", OPTIONS)
 def test_options_of_a_call_that_is_no_request_are_refused(name, base):
@@ -431,6 +441,7 @@ def containers(kind):
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [Account, Model, Struct, Typed])
 @pytest.mark.parametrize(("one", "other"), [(0, 0), (0, 1), (1, 2), (2, 3), (3, 4), (4, 0), (4, 4)])
 def test_one_record_in_two_rows_is_refused(kind, one, other):
@@ -490,6 +501,7 @@ SERVICE_ORDERS = Orders()
 SERVICE = Service(SERVICE_ORDERS, stock, mails)
 
 
+@pytest.mark.slow
 def test_global_name_means_the_object_of_the_running_group():
     groups = [(Orders(), Stock(), Queue(str, "mails")) for _ in range(2)]
     for orders, own_stock, own_mails in groups:
@@ -500,6 +512,7 @@ def test_global_name_means_the_object_of_the_running_group():
         Machine(orders := Orders(), Stock(), rules=EARLIER).call(orders.place)
 
 
+@pytest.mark.slow
 def test_global_name_in_a_plain_command_means_the_object_of_its_node():
     class Plain(Replicated):
         @command
@@ -517,6 +530,7 @@ def test_global_name_in_a_plain_command_means_the_object_of_its_node():
         assert cluster.attach(Plain()).taken.wait() == {"pear": 1}
 
 
+@pytest.mark.slow
 def test_unit_test_leaves_nothing_in_the_objects_of_a_service():
     for _ in range(2):
         orders = Orders()

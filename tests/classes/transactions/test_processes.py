@@ -15,7 +15,7 @@ from tests.cli.shell import totora
 from totora import Client, Events, Node, NodeStatus, Settings, Table, Transactional
 from totora.types import format_address
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 SETTINGS = Settings(request_timeout_s=HANG_S)
 PYTHONS = dict.fromkeys((1, 2, 3), sys.executable)

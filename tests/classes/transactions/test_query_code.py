@@ -9,6 +9,8 @@ from totora.classes.node.user_code.query_code import may_use_plain_objects
 from totora.classes.node.user_code.short_code import is_short
 from totora.machines import Objects
 
+pytestmark = pytest.mark.slow
+
 PROGRAM = """
 import time
 from dataclasses import dataclass, field

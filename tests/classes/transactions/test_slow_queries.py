@@ -37,6 +37,8 @@ from totora.state.machine.waiters import Topic, Waiters, Wakes
 from totora.state.supervision.supervisor import SupervisedCall
 from totora.version_numbers import library_of
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = Settings(request_timeout_s=HANG_S)
 
 
@@ -228,7 +230,8 @@ def test_number_of_slow_queries_is_bounded_and_the_others_get_their_turn():
     [
         ("report", False),
         ("price", False),
-        *(pytest.param(*each, marks=pytest.mark.ci) for each in [("stubborn", False), ("report", True)]),
+        ("stubborn", False),
+        ("report", True),
     ],
 )
 def test_query_ends_at_its_timeout_and_the_log_names_its_line(caplog, method, is_remote):
@@ -294,7 +297,6 @@ def test_recorded_wakes_agree_with_those_of_a_parked_query(woken, topic):
     assert (wakes.include(topic), waiters.recordings) == (bool(called), {})
 
 
-@pytest.mark.ci
 def test_queries_of_a_closed_connection_give_up_their_threads():
     async def scenario():
         async with shop_node() as (node, shop, _, gate):
@@ -319,7 +321,6 @@ def test_queries_of_a_closed_connection_give_up_their_threads():
     run(scenario())
 
 
-@pytest.mark.ci
 def test_client_stays_while_its_command_waits_for_its_query(caplog):
     async def scenario():
         async with shop_node(is_remote=True) as (_, shop, prices, gate):

@@ -58,6 +58,7 @@ def test_snapshot_keeps_the_state_of_its_start_in_one_step():
     assert restored.checksums() == before
 
 
+@pytest.mark.slow
 def test_checkpoint_and_restore_decode_only_changed_rows():
     machine = with_table(int, Counted, {key: Counted(key) for key in range(3_000)})
     machine.checksums()
@@ -99,6 +100,7 @@ def test_row_that_a_narrower_type_excludes_is_refused_at_the_restore():
         with_table(str, Annotated[int, msgspec.Meta(ge=0)]).restore(machine)
 
 
+@pytest.mark.slow
 def test_row_without_an_added_field_keeps_its_default_after_that_changes():
     def record(*more):
         return msgspec.defstruct("Row", [("size", int), *more])
@@ -129,6 +131,7 @@ def convert(self, key, item):
     self.jobs.put.direct(key)
 
 
+@pytest.mark.slow
 def test_migration_of_a_table_runs_in_steps():
     def counted(self, key, item):
         convert(self, key, item)
@@ -152,6 +155,7 @@ def test_migration_of_a_table_runs_in_steps():
     assert len(replica.index) == replica.total == len(replica.jobs.machine.ready) == 1_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("last", [0, 600, 999])
 def test_failed_migration_changes_nothing(last):
     def fail(self, key, item):
@@ -175,6 +179,7 @@ def test_row_that_a_migration_returns_is_not_dropped_silently():
         machine.migrate(1, 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("hint", "initial", "other"),
     [(float, 0, 1), (list[float], [1], []), (set[int], set((8, 0, 16, 1, 2)), {1}), (Item, Item(), Item(1))],  # noqa: C405
@@ -188,6 +193,7 @@ def test_object_of_a_later_version_is_unused_while_it_has_its_initial_values(hin
     assert program_of(machine.objects.needed_version()) == 2
 
 
+@pytest.mark.slow
 def test_migration_may_give_rows_other_keys():
     def move(self, key, item):
         self.rows[key + 5_000] = self.rows.pop(key)
@@ -220,6 +226,7 @@ def plain(hint, value, members=None):
     return machine
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("hint", "members"),
     [
@@ -256,6 +263,7 @@ def deep():
     return tree
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("hint", "values", "message"),
     [
@@ -273,6 +281,7 @@ def test_state_that_rows_cannot_keep_is_refused_with_the_reason(hint, values, me
         Running(holder(rows=Table[str, hint], other=list[Item])).restore(before)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rules", "version", "total"),
     [(Rule.TRANSACTIONS, 2, 0), (Rule.TRANSACTIONS, 1, 1), (Rule.TRANSACTIONS - 1, 2, 1)],
@@ -291,6 +300,7 @@ def test_failed_command_keeps_its_changes_while_members_have_the_plain_class(rul
     assert machine.replica.total == len(machine.replica.rows) == total
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("keywords", "count"), [({}, 1), ({"converted": 2}, 0)])
 def test_conversion_without_a_version_is_reported(keywords, count):
     after = Running(holder(keywords=keywords, rows=Table[str, int], other=list[Item]))
@@ -299,6 +309,7 @@ def test_conversion_without_a_version_is_reported(keywords, count):
     assert not after.restore(after).objects.saving.unmarked_conversions
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("returns", [int, None, list[int], Any])
 @pytest.mark.parametrize("result", [None, "text", [1]])
 def test_result_is_checked_as_in_the_plain_class_while_members_have_that(returns, result):

@@ -83,11 +83,10 @@ def traced():
         tracemalloc.stop()
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "way"), [*product(["once", "mixed"], WAYS), ("all", "checkpoint"), ("mixed checked", "both")]
 )
-@pytest.mark.sampled("way")
 def test_start_and_first_checkpoint_cost_what_they_read(tmp_path, name, way):
     async def scenario():
         async with AsyncExitStack() as stack:
@@ -104,7 +103,7 @@ def test_start_and_first_checkpoint_cost_what_they_read(tmp_path, name, way):
     assert run(scenario()) <= 5 + (ROWS if name.endswith("checked") else 0)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "way"), [("all checked", "checkpoint"), ("mixed checked", "checkpoint")])
 def test_rows_with_code_are_decoded_before_the_first_checkpoint(tmp_path, name, way):
     async def scenario():
@@ -119,7 +118,7 @@ def test_rows_with_code_are_decoded_before_the_first_checkpoint(tmp_path, name, 
     assert run(scenario()) <= 5
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["once", "mixed"])
 def test_start_holds_a_backlog_once(tmp_path, name):
     async def scenario():
@@ -169,7 +168,7 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize("release", ["3341ce1"])
 def test_checksums_of_release_0_4_are_adopted(release, tmp_path, request):
     source, nodes = programs(tmp_path / "released", release) / "src", free_addresses(1)
@@ -265,6 +264,7 @@ def restored(machine, parts):
     return store
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("edit", EDITS)
 def test_checksums_after_a_restore_are_those_of_all_rows(edit):
     former, value, now, is_adopted = EDITS[edit]
@@ -303,6 +303,7 @@ def test_rows_that_a_prepare_changes_are_not_hidden():
     assert check_restored(after.objects.objects, parts[-1], 1) == ["Holder.rows"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("hint", "value", "name"),
     [
@@ -331,6 +332,7 @@ def test_checksums_follow_a_new_meaning_of_the_rows():
     assert machine.checksums() == with_table(int, int, {1: 2}).checksums()
 
 
+@pytest.mark.slow
 def test_table_of_a_class_that_is_being_converted_decodes_only_changed_rows():
     before = Running(holder(Replicated, rows=dict[int, int]))
     before.change(lambda self: self.rows.update({-key: key for key in range(2_000)}))

@@ -56,6 +56,7 @@ def check(view, expected, keys):
         assert found == sorted(expected.items(), reverse=reverse)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["ask", "change"])
 @pytest.mark.parametrize("hint", KEYS, ids=str)
 def test_ranges_and_pages(hint, place):
@@ -74,6 +75,7 @@ def test_ranges_and_pages(hint, place):
     getattr(machine, place)(body)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hint", [str, tuple[str, int], tuple[UUID, tuple[int, str]]], ids=str)
 def test_prefixes(hint):
     machine, model, _ = filled(hint)
@@ -82,6 +84,7 @@ def test_prefixes(hint):
         check(machine.replica.rows.prefix(prefix), expected, KEYS[hint])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("hint", "key"),
     [
@@ -111,6 +114,7 @@ def test_key_of_another_type_is_refused_whatever_the_table_contains(hint, key, i
             machine.change(lambda self, use=use: use(self.rows))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("hint", "key"), [(str, "\ud800"), (int, 2**64), (Annotated[int, msgspec.Meta(ge=0)], -1)], ids=ascii
 )

@@ -163,6 +163,7 @@ REFUSED = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", RECORDS.values(), ids=list(RECORDS))
 @pytest.mark.parametrize(("hint", "value", "stored"), KEPT.values(), ids=list(KEPT))
 def test_equal_value_is_stored(kind, hint, value, stored):
@@ -171,6 +172,7 @@ def test_equal_value_is_stored(kind, hint, value, stored):
     assert machine.checksums() == machine.all_checksums()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", RECORDS.values(), ids=list(RECORDS))
 @pytest.mark.parametrize("name", REFUSED)
 def test_other_value_fails_the_command_and_names_the_field(kind, name):
@@ -181,6 +183,7 @@ def test_other_value_fails_the_command_and_names_the_field(kind, name):
     assert not machine.replica.rows
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", REFUSED)
 def test_attribute_is_checked_like_a_row(name):
     hint, value = REFUSED[name]
@@ -228,6 +231,7 @@ class RenamedLink:
     next: "RenamedLink | None" = None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [Link, ModelLink, UnionLink, RenamedLink])
 def test_recursive_record_may_have_200_levels(kind):
     def link(value):  # The unset fields of a model would be one more level.
@@ -255,6 +259,7 @@ def test_one_record_cannot_be_two_rows():
     assert dict(machine.replica.rows) == {"b": Base(1), "c": Base(1)}
 
 
+@pytest.mark.slow
 def test_renamed_field_is_stored_by_its_first_name():
     renamed = evolved(renamed={"length": "size"})(msgspec.defstruct("Base", [("length", int)]))
     machine = with_table(str, renamed).restore(with_table(str, Base, {"a": Base(3)}))
@@ -262,6 +267,7 @@ def test_renamed_field_is_stored_by_its_first_name():
     assert with_table(str, Base).restore(machine).replica.rows["a"] == Base(4)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("returns", "result"),
     [(int, "1"), (str, "\ud800"), (None, 1), (Any, object()), (list[Any], nested(300)), (Base, 1)],
@@ -277,6 +283,7 @@ def test_result_that_cannot_be_sent_undoes_the_command(returns, result):
     assert machine.replica.count == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "message"),
     [
@@ -338,6 +345,7 @@ def test_room_on_the_stack_does_not_decide_about_an_untyped_result():
     assert machine.replica.count == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mark", [command, query])
 @pytest.mark.parametrize("returns", [Mapping[str, int], dict[str, int], Any])
 def test_table_is_returned_as_a_dictionary(mark, returns):
@@ -358,6 +366,7 @@ def assigning(value):
     return {"__init__": start}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", [assigning, lambda value: {"seen": value}], ids=["object", "class"])
 @pytest.mark.parametrize("kind", [list, dict, set, deque, defaultdict, bytearray])
 def test_collection_outside_of_the_state_must_be_declared_as_a_constant(place, kind):

@@ -37,6 +37,7 @@ class Price:
     cents: int
 
 
+@pytest.mark.slow
 def test_command_can_be_abandoned_at_any_line_before_its_commit(monkeypatch):
     """Nothing cleans up: `drop` is disabled."""
     monkeypatch.setattr(rows, "CHUNK_MAX", 4)
@@ -134,6 +135,7 @@ READS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["ask", "change"])
 @pytest.mark.parametrize("value", [Item(1), Price(1), frozenset([1]), [1]], ids=repr)
 def test_same_key_gives_the_same_object(place, value):

@@ -50,6 +50,7 @@ def encoded(value):
     return msgspec.json.encode(value, enc_hook=dict)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("place", PLACES.values(), ids=list(PLACES))
 def test_restored_and_passed_records_have_the_added_field(place):
     old, new = make_dataclass("Row", [PAID]), with_currency()
@@ -67,6 +68,7 @@ def test_restored_and_passed_records_have_the_added_field(place):
     assert machine.apply(Shop.put.messages["Shop.put"](1, value=wrap_new(incomplete))) == expected
 
 
+@pytest.mark.release
 def test_buckets_and_keys_have_the_added_field():
     def shop(row):
         class Shop(Replicated):
@@ -83,6 +85,7 @@ def test_buckets_and_keys_have_the_added_field():
     assert [vars(each) for each in new.rows["a"]] == [{"paid": 5, "currency": "EUR"}]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("later", [("currency", str, "USD"), ("currency", str)], ids=["default", "required"])
 @pytest.mark.parametrize("make", KINDS.values(), ids=list(KINDS))
 def test_added_field_keeps_its_first_default(make, later):
@@ -90,6 +93,7 @@ def test_added_field_keeps_its_first_default(make, later):
     assert in_state(second, third, in_state(first, second, first(paid=5))).currency == "EUR"
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("later", [("currency", str, "USD"), ("currency", str)], ids=["default", "required"])
 def test_field_that_a_snapshot_lacks_has_the_default_of_its_writer(later):
     """Earlier releases wrote such snapshots. msgspec also leaves out a field with `init=False`."""
@@ -116,6 +120,7 @@ def test_decoded_value_may_have_a_cycle():
     assert vars(folder)["parent"] is None
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("frozen", [False, True])
 @pytest.mark.parametrize("is_typed", [False, True])
 def test_other_unset_fields_are_set_only_in_results(frozen, is_typed):
@@ -139,6 +144,7 @@ def test_other_unset_fields_are_set_only_in_results(frozen, is_typed):
     assert vars(shop.rows[0]) == vars(copy.rows[0]) == {"paid": 5}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("is_declared", [False, True])
 def test_results_agree_after_a_field_was_added(is_declared):
     def release(row):
@@ -170,6 +176,7 @@ class Money:
     amount: float
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("hint", "default"),
     [
@@ -206,6 +213,7 @@ def test_default_that_does_not_fit_stays_unset():
     assert vars(completed(msgspec.convert({"paid": 5}, generic))) == {"paid": 5}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("place", PLACES.values(), ids=list(PLACES))
 @pytest.mark.parametrize("frozen", [False, True])
 def test_only_the_fields_of_a_result_are_copied(place, frozen):
@@ -248,6 +256,7 @@ def test_collections_of_a_result_keep_their_classes():
     assert result[0]["missing"] == []
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("edit", [{"slots": True}, {"init": True}])
 def test_field_without_init_counts_like_an_assigned_one(edit):
     def observed(*, slots=False, init=False):

@@ -8,6 +8,8 @@ from totora.machines import Objects
 from totora.objects import Batteries, Counter, Dict, Locks, Queue
 from totora.sim.world import World
 
+pytestmark = pytest.mark.release
+
 RELEASES = {
     "alone": lambda: [Counter(), Since(2, Batteries())],
     "with leases of version 1": lambda: [Counter(), Locks("seats"), Since(2, Batteries())],

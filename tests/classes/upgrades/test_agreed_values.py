@@ -13,7 +13,7 @@ from totora import ConfigurationError, InvalidRequest, RaftError
 from totora.classes.store.changes import RecordChange
 from totora.sim import Host
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.release
 
 PROGRAM = """
 from typing import Annotated, Any, Literal

@@ -62,7 +62,7 @@ UNMARKED = [
 ]
 
 
-@pytest.mark.ci
+@pytest.mark.release
 @both_bases
 def test_call_is_converted_by_names_or_refused_without_effect(base):
     async def scenario(cluster):
@@ -81,6 +81,7 @@ def test_call_is_converted_by_names_or_refused_without_effect(base):
     Cluster(base).run(scenario)
 
 
+@pytest.mark.release
 @both_bases
 def test_calls_reach_the_only_node_that_understands_them(base):
     new = edited("# methods", "@query\n    def seven(self) -> int: return 7", source=GREETING)
@@ -98,6 +99,7 @@ def test_calls_reach_the_only_node_that_understands_them(base):
     Cluster(base).run(scenario)
 
 
+@pytest.mark.release
 def test_result_that_the_caller_cannot_read_undoes_the_command():
     async def scenario(cluster):
         shop, *_ = await cluster.client(SHOP)
@@ -108,6 +110,7 @@ def test_result_that_the_caller_cannot_read_undoes_the_command():
     Cluster().run(scenario, edited("paid: int", "paid: int | None", "- tip)", "- tip or None)"))
 
 
+@pytest.mark.release
 def test_kept_result_is_read_with_the_type_that_wrote_it():
     async def scenario(cluster):
         await cluster.deploy(RENAMED, 2, 3)
@@ -121,6 +124,7 @@ def test_kept_result_is_read_with_the_type_that_wrote_it():
     Cluster().run(scenario)
 
 
+@pytest.mark.release
 @both_bases
 def test_old_caller_resets_no_field(base):
     async def scenario(cluster):
@@ -195,6 +199,7 @@ def test_old_caller_may_move_delete_or_overwrite_a_value(monkeypatch):
     Cluster().run(scenario, edited("# methods", WRITING, source=NOTE))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("version", [1, 2], ids=["marked after it was stored", "mark in force already"])
 def test_default_of_a_marked_field_replaces_a_stored_value(version):
     methods = "@command(since=2)\n    def later(self) -> None: ..." * (version == 2)
@@ -215,6 +220,7 @@ def test_default_of_a_marked_field_replaces_a_stored_value(version):
     Cluster().run(scenario, old)
 
 
+@pytest.mark.release
 @both_bases
 def test_marked_fields_need_no_new_node(base):
     new = edited(
@@ -234,7 +240,7 @@ def test_marked_fields_need_no_new_node(base):
     Cluster(base).run(scenario)
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_host_that_cannot_take_over_rarely_delays_other_calls():
     async def scenario(cluster):
         await cluster.deploy(GREETING, 3)
@@ -256,7 +262,7 @@ def test_host_that_cannot_take_over_rarely_delays_other_calls():
     Cluster().run(scenario)
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_crashing_host_causes_few_elections():
     async def scenario(cluster):
         (shop, *_), served = await cluster.client(GREETING, 1, 2), 0
@@ -271,6 +277,7 @@ def test_crashing_host_causes_few_elections():
     Cluster().run(scenario)
 
 
+@pytest.mark.release
 def test_priority_does_not_take_the_leadership_back():
     async def scenario(cluster):
         await cluster.deploy(GREETING, 3)
@@ -284,6 +291,7 @@ def test_priority_does_not_take_the_leadership_back():
     Cluster().run(scenario)
 
 
+@pytest.mark.release
 def test_timer_with_a_new_parameter_waits_for_its_release():
     new = edited(
         "order: Order)", "order: Order, is_gift: bool = False)", "id, Order(5)", "id, Order(5), id == 7"
@@ -309,7 +317,7 @@ def test_timer_with_a_new_parameter_waits_for_its_release():
     Cluster().run(scenario)
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_timer_waits_until_a_renamed_parameter_is_declared():
     renamed = edited("order: Order)", "item: Order)", "= order,", "= item,")
     declared = edited(
@@ -326,6 +334,7 @@ def test_timer_waits_until_a_renamed_parameter_is_declared():
     Cluster().run(scenario, edited("after(5", "after(25"))
 
 
+@pytest.mark.release
 def test_old_timer_resets_no_field():
     async def scenario(cluster):
         await cluster.objects[1][0].plan(1)
@@ -341,6 +350,7 @@ def test_old_timer_resets_no_field():
     Cluster().run(scenario, edited("after(5", "after(25"))
 
 
+@pytest.mark.release
 def test_job_with_a_new_value_waits_for_a_worker_that_reads_it():
     new = edited("# fields", "note: str = ''", ", omit_defaults=True", "")
 
@@ -370,6 +380,7 @@ def test_job_with_a_new_value_waits_for_a_worker_that_reads_it():
     Cluster().run(scenario)
 
 
+@pytest.mark.release
 def test_job_keeps_the_default_of_its_writer():
     async def scenario(cluster):
         shop, _, jobs = await cluster.client(edited("cents: int = 0", "cents: int = 9"))
@@ -380,6 +391,7 @@ def test_job_keeps_the_default_of_its_writer():
     Cluster().run(scenario)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("edit", [("A = 1", "A = 1; B = 2"), ("# more", "note: str = ''")])
 def test_first_job_that_an_old_worker_cannot_decode_is_set_aside(edit):
     job = (
@@ -398,6 +410,7 @@ def test_first_job_that_an_old_worker_cannot_decode_is_set_aside(edit):
     Cluster("Replicated").run(scenario, old)
 
 
+@pytest.mark.release
 def test_dict_without_a_catalog_keeps_a_field_that_no_member_has():
     old = edited("Dict(Order", "Dict(Receipt", "Shop.Order =", "Shop.Receipt = Receipt\nShop.Order =")
 
@@ -412,7 +425,7 @@ def test_dict_without_a_catalog_keeps_a_field_that_no_member_has():
     Cluster("Replicated").run(scenario, old)
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_dict_keeps_a_field_that_only_the_catalog_has():
     old = edited("Dict(Order", "Dict(Receipt")
 

@@ -9,6 +9,8 @@ from tests.classes.upgrades.shop import ADDITIONS, CLOSED, LINES, NOTE, OLD, STR
 from tests.classes.upgrades.transactional_edits import changed
 from totora import ConfigurationError, InvalidRequest, VersionTooNew
 
+pytestmark = pytest.mark.release
+
 SOLD = "class Sold:\n    id: int\n"
 INDEXED = "all(id in self.by_note.where(row.note).keys() for id, row in self.rows.items())"
 NOTES = "def is_used(self) -> bool"

@@ -7,6 +7,8 @@ from tests.classes.upgrades.transactional_edits import changed
 from tests.machinery import probe
 from totora import ConfigurationError, Unavailable
 
+pytestmark = pytest.mark.release
+
 AS_DICT = changed(OLD, {"rows: Table": "rows: dict"})
 CLAMPED = changed(
     OLD, {LINES: LINES + "    def __post_init__(self): self.cents = min(self.cents, MOST)\nMOST = 999\n"}

@@ -16,6 +16,8 @@ from totora.classes.store.equal_rows import ALL
 from totora.state.machine.steps import finish
 from totora.state.replica.evidence.comparing import Comparer
 
+pytestmark = pytest.mark.release
+
 AS_DICT = changed(OLD, {"rows: Table": "rows: dict"})
 SOLD = "({1: 100}, 11)"
 EDITS = {
@@ -37,7 +39,6 @@ async def convert(cluster, execute_on):
 
 
 @pytest.mark.parametrize("edit", ["a plain class", "a rename", "another type"])
-@pytest.mark.ci
 def test_release_that_would_lose_data_in_a_conversion_is_refused(edit):
     new = changed(AS_DICT, EDITS[edit])
 
@@ -58,7 +59,6 @@ def test_release_that_would_lose_data_in_a_conversion_is_refused(edit):
 
 
 @pytest.mark.parametrize("edit", ["a table", "a removal"])
-@pytest.mark.ci
 def test_later_release_replays_the_copy_for_the_first_catalog(edit):
     async def scenario(cluster):
         await convert(cluster, None)
@@ -110,7 +110,6 @@ def test_new_member_with_other_jobs_can_be_corrected():
 
 @pytest.mark.parametrize("has_snapshot", [False, True])
 @pytest.mark.parametrize("removed", ['Queue(Mail, "mails")', "Locks()", "Dict(int, 'd')", "Set(int, 's')"])
-@pytest.mark.ci
 def test_new_member_with_a_stale_removal_is_refused_and_can_go_back(removed, has_snapshot):
     edits = {
         "import Locks": "import Dict, Set, Locks",
@@ -172,7 +171,6 @@ def test_setting_that_changes_stored_rows_is_refused(limit):
 
 
 @pytest.mark.parametrize("has_migration", [False, True])
-@pytest.mark.ci
 def test_counter_that_the_restoring_release_lacks_is_skipped_later(has_migration):
     hook = "    def skip_numbers(self, number): self.total = number\n"
     old = changed(OLD, {ATTRIBUTE: ATTRIBUTE + hook})
@@ -200,7 +198,6 @@ def test_counter_that_the_restoring_release_lacks_is_skipped_later(has_migration
     run(scenario, old)
 
 
-@pytest.mark.ci
 def test_idle_cluster_gets_its_catalog_after_a_skipped_comparison(monkeypatch):
     reach, skipped = Comparer._reach_point, []
 

@@ -26,6 +26,8 @@ from totora import (
 from totora.objects import Queue
 from totora.sim.world import World
 
+pytestmark = pytest.mark.release
+
 OldArea = enum.Enum("Area", "STALLS")
 Area = evolved(added={"BALCONY": 2})(enum.Enum("Area", "STALLS BALCONY"))
 

@@ -12,7 +12,6 @@ from tests.classes.upgrades.edits import EDITS, Edit, method, objects_of
 from tests.classes.upgrades.folders import saved
 from tests.classes.upgrades.guide import documented
 from tests.cli.shell import totora
-from tests.machinery.levels import by_level
 from totora import (
     ConfigurationError,
     Context,
@@ -26,6 +25,8 @@ from totora import (
 )
 from totora.machines import Objects
 from totora.sim.world import World
+
+pytestmark = pytest.mark.release
 
 OLD, CHANGED = EDITS["change a command that returns nothing"].releases("dataclass")
 
@@ -49,7 +50,7 @@ def after_work(end):
     return cluster.world.run(scenario)
 
 
-@pytest.mark.parametrize("name", list(EDITS)[:: by_level(quick=10, ci=3)])
+@pytest.mark.parametrize("name", list(EDITS)[::3])
 def test_check_agrees_with_a_start(name, tmp_path):
     *earlier, new = EDITS[name].releases(EDITS[name].records[0])
     before = contents(directory(tmp_path, releases=tuple(earlier)))

@@ -5,12 +5,13 @@ import pytest
 from tests.classes.upgrades.deployment import WINDOW_S
 from tests.classes.upgrades.ledger import EVERY_NODE, RELEASES, WAYS, Site, unmarked
 from tests.machinery import probe
-from tests.machinery.levels import by_level
 from totora import ConfigurationError, RepairFailed, Unavailable, VersionTooNew
 from totora.monitoring.health import Readiness
 from totora.state.node.upgrader import SLOW_NS
 from totora.state.replica.evidence import checksum_writer
 from totora.state.replica.saving import checkpoints
+
+pytestmark = pytest.mark.release
 
 
 @pytest.fixture
@@ -22,10 +23,9 @@ def large_state(monkeypatch):
 
 @pytest.mark.usefixtures("large_state")
 @pytest.mark.parametrize("ending", ["finalize", "no hold"])
-@pytest.mark.parametrize("wrong", by_level(quick=[3], ci=[1, 2, 3]))
-@pytest.mark.parametrize("release", by_level(quick=["removed field"], ci=list(RELEASES)))
+@pytest.mark.parametrize("wrong", [1, 2, 3])
+@pytest.mark.parametrize("release", list(RELEASES))
 @pytest.mark.parametrize("way", EVERY_NODE)
-@pytest.mark.sampled("release", "ending")
 def test_difference_that_nobody_has_noticed_keeps_the_version(way, release, wrong, ending):
     site = Site(way)
     second = unmarked(RELEASES[release](site.first))
@@ -51,9 +51,8 @@ def test_difference_that_nobody_has_noticed_keeps_the_version(way, release, wron
 
 @pytest.mark.usefixtures("large_state")
 @pytest.mark.parametrize("ending", ["finalize", "no hold"])
-@pytest.mark.parametrize("release", by_level(quick=["removed field"], ci=list(RELEASES)))
+@pytest.mark.parametrize("release", list(RELEASES))
 @pytest.mark.parametrize("way", WAYS)
-@pytest.mark.sampled("release")
 def test_equal_replicas_need_not_wait_for_a_regular_comparison(way, release, ending):
     site = Site(way)
     second = RELEASES[release](site.first)
@@ -175,7 +174,7 @@ def test_difference_outlasts_an_automatic_repair_and_a_crash(way, hold):
 
 
 @pytest.mark.parametrize("step", ["restart", "crash", "acknowledge"])
-@pytest.mark.parametrize("way", by_level(quick=["plain"], ci=EVERY_NODE))
+@pytest.mark.parametrize("way", EVERY_NODE)
 def test_node_with_the_newest_code_is_not_ready_during_a_dispute(way, step):
     site = Site(way)
     edited = unmarked(site.first)

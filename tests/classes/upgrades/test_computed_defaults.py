@@ -17,6 +17,8 @@ from totora.schema.matching import Matching, Mismatch, Purpose
 from totora.schema.models import encode
 from totora.schema.schema_reader import schema_of
 
+pytestmark = pytest.mark.release
+
 
 def struct(**options):
     return msgspec.field, lambda fields: msgspec.defstruct("Row", fields, **options)
@@ -107,7 +109,6 @@ WRITES = (
 )
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("style", STYLES)
 def test_previous_release_gets_no_value_without_a_field_that_is_being_removed(style):
     old = PROGRAM.format(STYLES[style], f"stamp: int = {style}(default_factory=itertools.count().__next__)")

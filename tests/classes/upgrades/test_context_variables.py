@@ -3,10 +3,14 @@
 import asyncio
 import decimal
 
+import pytest
+
 from support.ports import free_addresses
 from support.waiting import HANG_S
 from tests.classes.upgrades.edits import objects_of
 from totora import Client, Node, Settings
+
+pytestmark = pytest.mark.release
 
 FIRST = """
 from decimal import Decimal

@@ -11,8 +11,9 @@ import pytest
 from tests.classes.upgrades.deployment import SETTINGS, WINDOW_S, Deployment
 from tests.classes.upgrades.edits import method
 from tests.classes.upgrades.transactional_edits import FAILING, FIRST, PLAIN, changed, conversion
-from tests.machinery.levels import by_level
 from totora import ConfigurationError, InvalidRequest, RaftError
+
+pytestmark = pytest.mark.release
 
 OLD = changed(PLAIN, FAILING)
 NEW = conversion(OLD)
@@ -33,7 +34,7 @@ def run(scenario, **settings):
     cluster.world.run(lambda world: scenario(cluster))
 
 
-@pytest.mark.parametrize("order", by_level(quick=[(3, 2, 1)], ci=[(3, 2, 1), (1, 2, 3)]))
+@pytest.mark.parametrize("order", [(3, 2, 1), (1, 2, 3)])
 def test_failed_commands_are_undone_once_all_members_are_converted(order):
     async def scenario(cluster):
         await cluster.start(OLD, 1, 2, 3)
@@ -162,7 +163,7 @@ async def snapshot(node):
         await node.snapshot()
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=6)))
+@pytest.mark.parametrize("seed", range(6))
 def test_each_row_is_migrated_once_despite_crashes_and_snapshots(seed):
     """Every node runs the migration here. `test_leader_migrations` interrupts one that only the leader runs."""
 

@@ -6,10 +6,11 @@ import pytest
 
 from tests.classes.upgrades.deployment import SETTINGS
 from tests.classes.upgrades.shop import Shops
-from tests.machinery.levels import by_level
 from totora import RaftError
 from totora.raft.core import versions
 from totora.rules import RULES, Rule
+
+pytestmark = pytest.mark.release
 
 PLAIN = """
 from totora import Replicated, Table, Transactional, command, query
@@ -89,8 +90,8 @@ async def causes_after_crash(cluster, *ids, hold):
 
 
 @pytest.mark.usefixtures("rules")
-@pytest.mark.parametrize(("ids", "hold"), by_level(quick=[((1, 2, 3), False)], ci=RESTARTS))
-@pytest.mark.parametrize("plain_ids", by_level(quick=[(3,)], ci=[(3,), (1, 2, 3)]))
+@pytest.mark.parametrize(("ids", "hold"), RESTARTS)
+@pytest.mark.parametrize("plain_ids", [(3,), (1, 2, 3)])
 def test_replay_stops_at_a_command_that_a_plain_member_may_have_acknowledged(plain_ids, ids, hold):
     async def scenario(cluster):
         for id in plain_ids:

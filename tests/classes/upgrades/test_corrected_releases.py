@@ -10,6 +10,8 @@ from tests.classes.upgrades.releases import Site
 from totora import Client, ConfigurationError, VersionTooNew
 from totora.raft.client.diagnosis import diagnose
 
+pytestmark = pytest.mark.release
+
 FIRST = """
 import enum
 from dataclasses import dataclass
@@ -230,7 +232,7 @@ READY_MADE_OBJECTS = {
     ("correction", "transport"),
     [
         *((each, "tcp") for each in READY_MADE_OBJECTS),
-        pytest.param("an object less", "udp", marks=pytest.mark.ci),
+        ("an object less", "udp"),
     ],
 )
 def test_correction_differs_in_a_ready_made_object_and_an_unmarked_addition(correction, transport):

@@ -13,6 +13,8 @@ from totora import ConfigurationError, check_upgrade
 from totora.machines import Objects
 from totora.sim.world import World
 
+pytestmark = pytest.mark.release
+
 SOURCE = """
 import enum
 from dataclasses import dataclass
@@ -172,7 +174,6 @@ def refusal(data, source):
 
 
 @pytest.mark.parametrize("name", [*EDITS, "all"])
-@pytest.mark.sampled("version")
 def test_printed_code_makes_the_check_pass(name, version, data):
     source = edited(version, *((*EDITS.values(), CONVERSION) if name == "all" else [EDITS[name]]))
     printed = refusal(data, source)
@@ -282,7 +283,6 @@ def test_start_of_a_node_names_the_next_version(version, disk):
     World(1, size=1, machine=lambda: Objects(objects_of(source))).run(scenario)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("version", [2], indirect=True)
 def test_command_prints_the_code(version, data, tmp_path):
     (program := tmp_path / "release.py").write_text(source := edited(version, *EDITS.values(), CONVERSION))

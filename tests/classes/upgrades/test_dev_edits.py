@@ -11,6 +11,8 @@ from tests.classes.upgrades.edits import objects_of
 from totora import ConfigurationError, Node, Settings
 from totora.classes.node.user_code.mistakes import checked_objects
 
+pytestmark = pytest.mark.release
+
 SOURCE = """
 import enum
 from dataclasses import dataclass
@@ -138,7 +140,6 @@ def run_each(sources, kind, folder, *, crashes=False):
             data.rename(following)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(
     ("kind", "marks", "crashes"),
     [

@@ -12,6 +12,8 @@ from tests.classes.upgrades.edits import objects_of
 from tests.classes.upgrades.logs import Log
 from totora.classes.program.program import Program
 
+pytestmark = pytest.mark.release
+
 PROGRAM = """
 from msgspec import Struct
 from totora import Table, Transactional, command
@@ -81,8 +83,6 @@ def program_of(types, place):
     return Program(objects_of(source), needs_marks=True)
 
 
-@pytest.mark.ci
-@pytest.mark.regression
 @pytest.mark.parametrize("place", PLACES)
 @pytest.mark.parametrize("seed", [0, 1, 6, 18, 56])
 def test_canary_excludes_no_earlier_leader(seed, place):

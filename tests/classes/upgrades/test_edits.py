@@ -5,7 +5,8 @@ import pytest
 from tests.classes.upgrades.deployment import SITUATIONS, Deployment, history
 from tests.classes.upgrades.edits import EDITS, PAID, Edit
 from tests.classes.upgrades.guide import documented
-from tests.machinery.levels import by_level
+
+pytestmark = pytest.mark.release
 
 SEAT = "@dataclass(frozen=True)\nclass Seat:\n    row: int\n    hall: str\n"
 CASES = [(name, record, how) for name, edit in EDITS.items() for record in edit.records for how in SITUATIONS]
@@ -15,14 +16,13 @@ def test_guide_lists_all_edits():
     assert {name: list(row) for name, row in documented().items()} == {key: list(SITUATIONS) for key in EDITS}
 
 
-@pytest.mark.parametrize(("name", "record", "how"), CASES[:: by_level(quick=13, ci=1)])
+@pytest.mark.parametrize(("name", "record", "how"), CASES)
 # `test_transactional_edits.py` tries each edit in each situation.
-@pytest.mark.sampled("record", "how")
 def test_edit_has_documented_outcome(name, record, how):
     assert SITUATIONS[how](EDITS[name].releases(record)) == documented()[name][how]
 
 
-@pytest.mark.parametrize("how", by_level(quick=["clean stop"], ci=list(SITUATIONS)))
+@pytest.mark.parametrize("how", list(SITUATIONS))
 def test_state_with_cycles(how):
     cycles = {
         PAID: PAID + '    table: "dict[int, Row] | None" = None\n',

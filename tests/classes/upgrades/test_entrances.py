@@ -13,7 +13,7 @@ from tests.classes.upgrades.transactional_edits import changed
 from totora import ConfigurationError, check_upgrade
 from totora.sim import Host
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.release
 
 
 def added(code):

@@ -9,6 +9,8 @@ from totora import ConfigurationError
 from totora.raft.core import versions
 from totora.sim import Host
 
+pytestmark = pytest.mark.release
+
 SECOND = {"@command\n    def drop": "@command(changed=2)\n    def drop"}
 STALE = {"@dataclass\nclass Row": "@evolved(removed={'note': 2})\n@dataclass\nclass Row"}
 EDITS = {
@@ -25,7 +27,6 @@ def _rules_7(monkeypatch):
     monkeypatch.setattr(versions, "RULES", 7)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(("first", "edited", "why"), EDITS.values(), ids=EDITS)
 def test_edit_that_comes_with_the_upgrade_is_checked_against_the_types(first, edited, why, monkeypatch):
     async def scenario(cluster):
@@ -38,7 +39,6 @@ def test_edit_that_comes_with_the_upgrade_is_checked_against_the_types(first, ed
     run(scenario, first)
 
 
-@pytest.mark.ci
 def test_lagging_node_answers_nothing_if_it_would_change_a_first_default():
     async def scenario(cluster):
         await cluster.start(changed(OLD, NOTE), 3)
@@ -54,7 +54,6 @@ def test_lagging_node_answers_nothing_if_it_would_change_a_first_default():
     run(scenario)
 
 
-@pytest.mark.ci
 def test_upgrade_completes_an_index_of_a_field_that_decoding_fills(monkeypatch):
     edit = {
         LINES: LINES + "    euros: int = 0\n    def __post_init__(self): self.euros = self.cents // 100\n",
@@ -74,7 +73,6 @@ def test_upgrade_completes_an_index_of_a_field_that_decoding_fills(monkeypatch):
     run(scenario)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(("edit", "is_usable"), [({"lines": "parts"}, False), (NOTE, True)])
 def test_new_host_is_checked_against_the_types(edit, is_usable, monkeypatch):
     async def scenario(cluster):
@@ -93,7 +91,6 @@ def test_new_host_is_checked_against_the_types(edit, is_usable, monkeypatch):
     run(scenario)
 
 
-@pytest.mark.ci
 def test_unreadable_attribute_does_not_prevent_the_catalog(monkeypatch):
     hook = "    def __post_init__(self): assert self.cents < int(os.environ['MOST'])\n"
     edit = {
@@ -118,7 +115,6 @@ def test_unreadable_attribute_does_not_prevent_the_catalog(monkeypatch):
     run(scenario, source)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("has_catalog", [True, False])
 def test_other_initial_value_of_a_new_host_differs_only_without_the_catalog(has_catalog, monkeypatch):
     source = using("pass", "self.limit == 5", {ATTRIBUTE: ATTRIBUTE + "    limit: int = 5\n"})

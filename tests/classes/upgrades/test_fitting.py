@@ -116,6 +116,7 @@ CASES = [
 ]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("place", PLACES)
 def test_value_is_read_the_same_or_refused(place):
     hint_in, value_in = PLACES[place]

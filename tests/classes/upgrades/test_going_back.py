@@ -12,12 +12,13 @@ from tests.classes.upgrades.folders import saved
 from tests.classes.upgrades.going_back import WAYS, Held, with_version
 from tests.classes.upgrades.guide import documented, rows
 from tests.classes.upgrades.transactional_edits import OWN_EDITS, changed, transactional
-from tests.machinery.levels import by_level
 from totora import ConfigurationError, OutcomeUnknown, Service, VersionTooNew, check_upgrade
 from totora.classes.node.apply.stored_values import ObjectValues
 from totora.classes.node.user_code.decoding_code import DecodingCode
 from totora.facade.machine_api import codec_of
 from totora.machines import Objects
+
+pytestmark = pytest.mark.release
 
 ONCE, EVERYWHERE, PLAIN = WAYS
 
@@ -60,8 +61,7 @@ async def write(cluster, name):
         await cluster.import_line("Bookings", "rows", 100 + len(name), row)
 
 
-@pytest.mark.parametrize(("name", "record", "way"), list(edit_cases())[:: by_level(quick=61, ci=1)])
-@pytest.mark.sampled("record", "way")
+@pytest.mark.parametrize(("name", "record", "way"), list(edit_cases()))
 def test_previous_release_starts_after_each_edit(name, record, way):
     releases = releases_of(name, record, way)
     old, new = releases[-2], with_version(releases[-1])
@@ -261,11 +261,10 @@ def test_reference_lists_all_values():
     assert list(OUTCOMES) == list(VALUES)
 
 
-CASES = [(name, way) for name in VALUES for way in WAYS][:: by_level(quick=22, ci=1)]
+CASES = [(name, way) for name in VALUES for way in WAYS]
 
 
 @pytest.mark.parametrize(("name", "way"), CASES)
-@pytest.mark.sampled("way")
 def test_value_has_documented_outcome(name, way):
     async def scenario(cluster, shop):
         await shop.sell(2)
@@ -296,7 +295,6 @@ def test_value_has_documented_outcome(name, way):
     assert run(way, VALUES[name], scenario) == OUTCOMES[name][way]
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("way", WAYS)
 def test_check_announces_what_the_status_will(way, tmp_path):
     async def scenario(world):
@@ -316,7 +314,6 @@ def test_check_announces_what_the_status_will(way, tmp_path):
         )
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("name", ["one that the former `__post_init__` rejects", "a fraction in an event"])
 def test_correction_does_not_renew_the_promise(name):
     async def scenario(cluster, shop):
@@ -421,7 +418,6 @@ def test_import_refuses_what_the_previous_release_cannot_read(way):
     run(way, using("pass", OPTIONAL, {"Dict(int": "Dict(int | None"}), scenario)
 
 
-@pytest.mark.ci
 def test_promise_concerns_the_release_of_the_version_in_force():
     wider = using("pass", OPTIONAL)
 
@@ -449,7 +445,6 @@ def test_node_that_never_ran_the_previous_release_can_go_back():
         types[0].require_compatible("data", types[1].catalog, 2)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("way", [ONCE, EVERYWHERE])
 def test_refusal_uses_neither_the_key_nor_the_timer(way):
     new = using("self.rows[1].cents += 1; self.sold.emit(Sold(Area.BALCONY, 1))", BALCONY)
@@ -482,10 +477,7 @@ RESULTS = {
 }
 
 
-@pytest.mark.parametrize(
-    ("name", "way"), [(name, way) for name in RESULTS for way in WAYS][:: by_level(quick=15, ci=1)]
-)
-@pytest.mark.sampled("way")
+@pytest.mark.parametrize(("name", "way"), [(name, way) for name in RESULTS for way in WAYS])
 def test_retry_gets_its_result_after_going_back(name, way):
     async def scenario(cluster, shop):
         await shop.sell.using(key="a")(2)
@@ -506,7 +498,6 @@ def test_retry_gets_no_result_that_would_lose_something():
     run(ONCE, using("return Ticket(Area.STALLS, 0.5)", RESULTS["float"]), scenario)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("way", [ONCE, EVERYWHERE])
 def test_result_with_a_marked_addition_is_refused_until_its_version_is_in_force(way):
     new = using("self.rows[1].cents += 1; return Ticket(Area.BALCONY, 1)", BALCONY)
@@ -525,7 +516,6 @@ def test_result_with_a_marked_addition_is_refused_until_its_version_is_in_force(
 # -- a restore
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("returns", [False, True], ids=["held", "after going back"])
 def test_later_objects_skip_the_numbers_of_a_restore(returns):
     new = changed(OLD, {'"sizes")]': '"sizes"), Since(2, Dict(int, "more"), Queue(int, "jobs"), Locks())]'})

@@ -248,9 +248,11 @@ def run_lacking(style, lacking, count, scenario, edit=str):
 both_sides = pytest.mark.parametrize("lacking", ["leader", "caller"])
 
 
+@pytest.mark.release
 @both_sides
 @pytest.mark.parametrize(
-    ("style", "rounds"), [("dataclass", 1), *(pytest.param(each, 4, marks=pytest.mark.ci) for each in STYLES)]
+    ("style", "rounds"),
+    [("dataclass", 1), *((each, 4) for each in STYLES)],
 )
 def test_random_commands_are_exact_and_possible_copies_are_reported(style, rounds, lacking, monkeypatch):
     reported = set()
@@ -299,7 +301,7 @@ def test_random_commands_are_exact_and_possible_copies_are_reported(style, round
     run_lacking(style, lacking, len(ENDS) * rounds, scenario)
 
 
-@pytest.mark.ci
+@pytest.mark.release
 @both_sides
 def test_deleted_row_passes_nothing_on(lacking):
     async def scenario(shop, _, old):
@@ -309,7 +311,7 @@ def test_deleted_row_passes_nothing_on(lacking):
     run_lacking("dataclass", lacking, 1, scenario)
 
 
-@pytest.mark.ci
+@pytest.mark.release
 @both_sides
 def test_dictionary_is_replaced_by_one_with_other_keys(lacking):
     async def scenario(shop, _, old):
@@ -321,7 +323,7 @@ def test_dictionary_is_replaced_by_one_with_other_keys(lacking):
     run_lacking("dataclass", lacking, 1, scenario)
 
 
-@pytest.mark.ci
+@pytest.mark.release
 @both_sides
 def test_member_of_a_union_takes_values_only_from_its_own_class(lacking):
     async def scenario(shop, _, old):
@@ -336,6 +338,7 @@ def test_member_of_a_union_takes_values_only_from_its_own_class(lacking):
     run_lacking("dataclass", lacking, 1, scenario)
 
 
+@pytest.mark.release
 def test_code_of_a_record_neither_resets_nor_rejects_a_stored_value():
     code = """
     def __post_init__(self):
@@ -503,7 +506,7 @@ Shop.Order = Order
 """
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_held_removal_keeps_values_in_events_and_jobs_and_reports_a_timer():
     with_field = PASSING.replace("# field", "paid: int = 0")
     removing = PASSING.replace("# mark", "@evolved(removed={'paid': 2})")
@@ -545,7 +548,7 @@ def test_held_removal_keeps_values_in_events_and_jobs_and_reports_a_timer():
     cluster.world.run(scenario)
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_timer_with_a_lacked_field_is_refused_only_if_its_row_stays():
     cluster = Cluster()
 

@@ -13,7 +13,6 @@ from tests.classes.upgrades.deployment import SETTINGS, WINDOW_S, Deployment
 from tests.classes.upgrades.edits import objects_of
 from tests.classes.upgrades.releases import AFTER, BEFORE, BROKEN, CORRECTED, FAILURE, FIRST, Site, run
 from tests.machinery import probe
-from tests.machinery.levels import by_level
 from totora import ConfigurationError, Node, RaftError, Unavailable, VersionTooNew
 from totora.classes.node.replica.tentative_migration import TentativeMigration
 from totora.cli.commands.status import report
@@ -49,6 +48,7 @@ def test_held_release_waits_for_finalize(transport):
     run(scenario, settings=replace(SETTINGS, transport=transport))
 
 
+@pytest.mark.release
 def test_finalize_needs_the_release_on_all_members():
     async def scenario(site):
         await site.roll(CORRECTED, 1, 2, hold=True)
@@ -77,6 +77,7 @@ async def make_differ(site, *ids):
     raise AssertionError("the difference was not found")
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("force", [False, True])
 @pytest.mark.parametrize("ids", [(1,), (3,), (2, 3)], ids=["leader", "follower", "no majority"])
 def test_finalize_is_refused_until_a_difference_is_repaired(ids, force):
@@ -93,6 +94,7 @@ def test_finalize_is_refused_until_a_difference_is_repaired(ids, force):
     run(scenario)
 
 
+@pytest.mark.release
 def test_finalize_asks_a_member_that_has_just_started():
     """The others have restarted since its last report."""
 
@@ -108,6 +110,7 @@ def test_finalize_asks_a_member_that_has_just_started():
     run(scenario)
 
 
+@pytest.mark.release
 def test_going_back_after_snapshots_loses_only_new_attributes_and_fields():
     extended = (
         CORRECTED.replace("    mail: str\n", "    mail: str\n    source: str = ''\n")
@@ -152,6 +155,7 @@ def test_hold_covers_the_rules(monkeypatch):
     site.world.run(scenario)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("hold", [False, True])
 def test_failed_migration_changes_nothing(hold):
     async def scenario(site):
@@ -169,6 +173,7 @@ def test_failed_migration_changes_nothing(hold):
     run(scenario)
 
 
+@pytest.mark.release
 def test_migration_is_tried_on_a_state_that_only_the_new_rules_can_save(monkeypatch):
     first = FIRST.replace("self.lines.append(line)", "self.calls = 2**64").replace("Users(), ", "")
     site = Site()
@@ -190,6 +195,7 @@ def test_migration_is_tried_on_a_state_that_only_the_new_rules_can_save(monkeypa
     site.world.run(scenario)
 
 
+@pytest.mark.release
 def test_failed_attempt_leaves_no_timers_events_or_jobs():
     first = (
         FIRST.replace("import Removed,", "import Context, Events, Removed,")
@@ -232,6 +238,7 @@ def test_failed_attempt_leaves_no_timers_events_or_jobs():
     site.world.run(scenario)
 
 
+@pytest.mark.release
 def test_member_that_joins_learns_of_the_hold_and_the_failure():
     async def scenario(site):
         await site.roll(BROKEN, hold=True)
@@ -281,6 +288,7 @@ def test_only_an_operator_repeats_a_failed_migration():
     run(scenario)
 
 
+@pytest.mark.release
 def test_corrected_data_lets_the_migration_pass():
     async def scenario(site):
         await site.roll(BROKEN)
@@ -291,6 +299,7 @@ def test_corrected_data_lets_the_migration_pass():
     run(scenario)
 
 
+@pytest.mark.release
 def test_failed_migration_is_undone_while_a_removal_prevents_snapshots():
     async def scenario(site):
         await site.roll(
@@ -319,6 +328,7 @@ def test_first_call_after_a_restart_of_all_nodes_sees_the_migration():
     run(scenario)
 
 
+@pytest.mark.release
 def test_migration_without_an_exact_checkpoint_runs_untried():
     async def scenario(site):
         await site.roll(CORRECTED.replace("self.lines.append(line)", "self.unsaved = line"), hold=True)
@@ -362,7 +372,8 @@ def test_state_of_a_trial_is_not_saved_under_the_previous_version():
     run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=2, ci=6)))
+@pytest.mark.release
+@pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("fault", ["cut off", "killed"])
 @pytest.mark.parametrize("source", [CORRECTED, BROKEN], ids=["corrected", "broken"])
 def test_leader_is_lost_during_a_trial(seed, fault, source):
@@ -399,6 +410,7 @@ def test_leader_is_lost_during_a_trial(seed, fault, source):
     run(scenario, seed)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("error", ["SystemExit", "MemoryError", "KeyboardInterrupt"])
 def test_error_that_would_stop_a_node_is_a_failed_migration(error):
     async def scenario(site):
@@ -410,6 +422,7 @@ def test_error_that_would_stop_a_node_is_a_failed_migration(error):
     run(scenario)
 
 
+@pytest.mark.release
 def test_attempts_that_always_cost_the_leadership_end():
     """Each leader is replaced during its attempt, as after a migration that keeps the interpreter for itself."""
 
@@ -439,6 +452,7 @@ def test_attempts_that_always_cost_the_leadership_end():
     run(scenario)
 
 
+@pytest.mark.release
 def test_leader_answers_while_it_tries_a_long_migration(tmp_path):
     """Otherwise the followers would elect another leader, which would begin again."""
     source = FIRST.replace(
@@ -464,6 +478,7 @@ def test_leader_answers_while_it_tries_a_long_migration(tmp_path):
     assert asyncio.run(main()) == "(['True'], 2)"
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "addition",
     [
@@ -509,6 +524,7 @@ class Audit(Replicated):""",
     site.world.run(scenario)
 
 
+@pytest.mark.release
 def test_status_shows_versions_and_whether_going_back_is_possible():
     async def scenario(site):
         def shown():

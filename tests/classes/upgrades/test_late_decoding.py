@@ -7,6 +7,8 @@ from tests.classes.upgrades.transactional_edits import changed
 from tests.machinery import probe
 from totora import InvalidRequest
 
+pytestmark = pytest.mark.release
+
 MAIL = "class Mail:\n    id: int\n"
 
 
@@ -27,7 +29,6 @@ def test_command_does_not_store_what_decoding_has_changed(monkeypatch):
 
 
 @pytest.mark.parametrize("hook", ["assert self.id < 9", "self.id = min(self.id, 9)"])
-@pytest.mark.ci
 def test_timer_waits_while_decoding_rejects_or_changes_it(hook):
     add = "    @command\n    def add(self, mail: Mail) -> None: self.total += mail.id\n"
     old = changed(OLD, {ATTRIBUTE: ATTRIBUTE + add, '"USE"': "Context(self).after(10, self.add, Mail(70))"})
@@ -45,7 +46,6 @@ def test_timer_waits_while_decoding_rejects_or_changes_it(hook):
 
 
 @pytest.mark.parametrize("leader", [1, 3])
-@pytest.mark.ci
 def test_field_that_a_canary_has_put_into_a_dict_outlasts_all_restarts(leader):
     item = "@dataclass\nclass Item:\n    count: int\n"
     old = changed(
@@ -75,7 +75,6 @@ def test_field_that_a_canary_has_put_into_a_dict_outlasts_all_restarts(leader):
 
 
 @pytest.mark.parametrize("migration", ["", "    @migration(2)\n    def fill(self): assert self.limit\n"])
-@pytest.mark.ci
 def test_new_attributes_begin_with_the_values_of_init(migration):
     added = "    limit: int = 0\n    notes: Table[int, str]\n"
     init = "    def __init__(self): super().__init__(); self.limit = self.total = 7; self.notes[1] = 'x'\n"

@@ -16,7 +16,6 @@ from tests.classes.upgrades.edits import objects_of
 from tests.classes.upgrades.folders import saved
 from tests.classes.upgrades.releases import Site
 from tests.machinery import probe
-from tests.machinery.levels import by_level
 from totora import ConfigurationError, Node, RaftError, check_upgrade
 from totora.classes.effects import leader_state, migrating
 from totora.classes.store.containers import rows as rows_module
@@ -27,6 +26,8 @@ from totora.raft.session import engine
 from totora.rules import Rule
 from totora.state.execution import pacing
 from totora.version_numbers import library_of, program_of
+
+pytestmark = pytest.mark.release
 
 RUNS = []
 """A number for each execution of a migration. So no two of them have the same effect."""
@@ -245,7 +246,6 @@ def test_failure_is_recorded_and_changes_nothing(cause, monkeypatch):
     run(scenario, migration_timeout_s=1)
 
 
-@pytest.mark.ci
 def test_holder_keeps_its_job_during_a_migration(small_pieces):
     async def scenario(site):
         await site.roll(THIRD, hold=True)
@@ -283,7 +283,7 @@ def test_slow_migration_costs_no_leadership():
     run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=6)))
+@pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("fault", ["isolation", "transfer", "killed leader", "killed follower"])
 def test_attempt_is_interrupted_at_any_point(seed, fault, small_pieces):
     """The migrations take effect once or not at all, and the pieces of an attempt keep no node from saving its state."""
@@ -470,7 +470,6 @@ def test_failed_migration_stops_the_leader_of_a_new_cluster(tmp_path):
     assert asyncio.run(version(THIRD)) == 3
 
 
-@pytest.mark.ci
 def test_migration_that_ignores_its_interruption_lets_the_node_continue(tmp_path):
     nodes, may_end = free_addresses(1), threading.Event()
     source = FIRST.replace(

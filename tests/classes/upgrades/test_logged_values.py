@@ -7,7 +7,7 @@ from tests.classes.upgrades.shop import OLD, run, with_items
 from tests.classes.upgrades.transactional_edits import changed
 from totora import Client, ConfigurationError, InvalidRequest
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.release
 
 
 def put(cluster, kind, *values, **options):

@@ -8,6 +8,8 @@ from tests.classes.upgrades.deployment import SETTINGS
 from tests.classes.upgrades.releases import AFTER, CORRECTED, FIRST, run
 from totora.classes.node.replica.tentative_migration import TentativeMigration
 
+pytestmark = pytest.mark.release
+
 
 def test_status_says_that_calls_wait_for_migrations():
     async def scenario(site):

@@ -11,6 +11,8 @@ from tests.machinery import probe
 from totora import Client, DecodeFailed, Unavailable
 from totora.classes.declaring.events import EncodedEvents
 
+pytestmark = pytest.mark.release
+
 CHECK = """
     def __post_init__(self):
         CHECKED.append(self.id)

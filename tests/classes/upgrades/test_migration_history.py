@@ -21,6 +21,8 @@ from totora.raft.wire.handshake import Local, Refusal, check_hello, decode_hello
 from totora.schema.entry_types import NodeTypes
 from totora.sim import World
 
+pytestmark = pytest.mark.release
+
 SOURCE = """
 from totora import Baseline, Removed, Replicated, Since, Transactional, command, migration
 
@@ -206,7 +208,6 @@ def candidates(history):
     return [each for each in RELEASES if each.baseline <= in_force <= each.version < in_force + 10]
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("name", HISTORIES)
 def test_every_entrance_gives_the_verdict_of_the_model(name):
     history = HISTORIES[name]

@@ -6,7 +6,7 @@ from tests.classes.upgrades.shop import OLD, join, run
 from tests.classes.upgrades.transactional_edits import changed
 from totora import ConfigurationError, Since
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.release
 
 
 def release(version, since):

@@ -69,6 +69,7 @@ def test_host_that_was_started_with_a_wrong_release_joins_with_the_right_one(mis
     World(1, size=1, settings=SETTINGS).run(scenario)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("mistakes", [1, 2])
 def test_host_whose_first_snapshot_refuses_its_release_joins_with_the_right_one(mistakes):
     """That snapshot is older than the catalog of the log, which would otherwise overrule the directory."""
@@ -124,6 +125,7 @@ JOINS = {
 """The release of the cluster, and a wrong one."""
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("case", JOINS)
 def test_host_with_other_migrations_than_have_run_does_not_join_plain_classes(case):
     right, wrong = JOINS[case]

@@ -24,6 +24,8 @@ from totora.sim.world import World, read_all
 from totora.state.apply.local_machine import LocalMachine
 from totora.state.machine.migration_failed import MigrationFailed
 
+pytestmark = pytest.mark.release
+
 
 class First(Replicated):
     prices: dict[str, int]

@@ -5,7 +5,7 @@ import pytest
 from tests.classes.upgrades.shop import Shops
 from totora import ConfigurationError
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.release
 
 OLD = """
 import msgspec

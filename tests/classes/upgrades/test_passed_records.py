@@ -11,7 +11,7 @@ from totora import ConfigurationError, InvalidRequest, KeyReused, VersionTooNew
 from totora.classes.declaring.metadata import group_of
 from totora.classes.store.changes import RecordChange
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.release
 
 OLD = """
 import msgspec
@@ -246,7 +246,6 @@ def test_timer_that_an_old_leader_refuses_waits_without_entries(method):
     run_shop(scenario, old)
 
 
-@pytest.mark.ci
 def test_refused_repeating_timer_resumes_when_its_row_is_gone():
     edits = {
         "after(1, self.use)": "every(10, self.double, 1)",

@@ -8,7 +8,7 @@ from tests.classes.upgrades.edits import objects_of
 from tests.classes.upgrades.shop import Shops
 from totora import Client, InvalidRequest
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.release
 
 PROGRAM = """
 import msgspec

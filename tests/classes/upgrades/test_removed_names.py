@@ -6,6 +6,8 @@ from tests.classes.upgrades.shop import OLD, join, run
 from tests.classes.upgrades.transactional_edits import changed
 from totora import ConfigurationError
 
+pytestmark = pytest.mark.release
+
 HEAD = "from typing import NamedTuple\nfrom totora import Baseline, Removed"
 FIRST = HEAD + changed(OLD, {"class Mail:\n    id: int\n": "class Mail:\n    id: int\n    copy: int = 0\n"})
 MAILS = 'Queue(Mail, "mails"), '
@@ -37,7 +39,6 @@ CASES = {
 }
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("why", CASES)
 def test_removed_name_is_no_addition(why):
     first, removing, later = CASES[why]

@@ -7,8 +7,9 @@ from tests.classes.upgrades.folders import saved
 from tests.classes.upgrades.guide import rows
 from tests.classes.upgrades.shop import ADDITIONS, ATTRIBUTE, LINES, NOTE, OLD, run
 from tests.classes.upgrades.transactional_edits import changed
-from tests.machinery.levels import by_level
 from totora import ConfigurationError, Service, VersionTooNew, check_upgrade
+
+pytestmark = pytest.mark.release
 
 EDITED = changed(
     OLD,
@@ -30,12 +31,8 @@ PLAIN = changed(
 )
 
 
-def some(cases):
-    return list(cases)[:: by_level(quick=5, ci=1)]
-
-
 @pytest.mark.parametrize("edit", [{}, NO_CHECKPOINTS], ids=["checkpoints", "no checkpoints"])
-@pytest.mark.parametrize("wait_s", by_level(quick=[0], ci=[0, 10]), ids="after {} s".format)
+@pytest.mark.parametrize("wait_s", [0, 10], ids="after {} s".format)
 def test_previous_release_returns_after_a_crash_of_all_nodes(wait_s, edit):
     new = changed(EDITED, edit)
 
@@ -142,7 +139,7 @@ def test_reference_lists_all_additions():
     assert [name for name, _ in rows("addition")] == list(ADDITIONS)
 
 
-@pytest.mark.parametrize("name", some(ADDITIONS))
+@pytest.mark.parametrize("name", list(ADDITIONS))
 def test_addition_is_stored_only_when_no_member_can_lose_it(name):
     new, waits_for_version = ADDITIONS[name], dict(rows("addition"))[name] == "its version is in force"
 

@@ -4,10 +4,11 @@ import pytest
 
 from tests.classes.upgrades.deployment import WINDOW_S
 from tests.classes.upgrades.ledger import RELEASES, WAYS, Site
-from tests.machinery.levels import by_level
 from totora import ConfigurationError
 from totora.raft.client.diagnosis import describe_release
 from totora.schema.declarations import VERSIONS_MAX, Declarations, Fact
+
+pytestmark = pytest.mark.release
 
 
 def replacing(*texts):
@@ -62,12 +63,9 @@ def releases(site, mistake):
 
 
 @pytest.mark.parametrize("hold", [True, False])
-@pytest.mark.parametrize("leader", by_level(quick=[1], ci=[1, 3]))
-@pytest.mark.parametrize(
-    "mistake", by_level(quick=["removed field", "code of a migration"], ci=list(MISTAKES))
-)
-@pytest.mark.parametrize("way", by_level(quick=["leader"], ci=list(WAYS)))
-@pytest.mark.sampled("leader", "hold")
+@pytest.mark.parametrize("leader", [1, 3])
+@pytest.mark.parametrize("mistake", list(MISTAKES))
+@pytest.mark.parametrize("way", list(WAYS))
 def test_version_waits_until_all_members_have_the_correction(way, mistake, leader, hold):
     site = Site(way)
     wrong, corrected = releases(site, mistake)
@@ -96,7 +94,7 @@ def test_version_waits_until_all_members_have_the_correction(way, mistake, leade
     site.run(scenario)
 
 
-@pytest.mark.parametrize("mistake", by_level(quick=[None, "removed field"], ci=[None, *MARKED]))
+@pytest.mark.parametrize("mistake", [None, *MARKED])
 def test_member_with_a_later_version_is_compared_in_the_shared_one(mistake):
     site = Site("leader")
     wrong, corrected = releases(site, mistake or "added field")
@@ -111,7 +109,7 @@ def test_member_with_a_later_version_is_compared_in_the_shared_one(mistake):
     site.run(scenario)
 
 
-@pytest.mark.parametrize("way", by_level(quick=["plain"], ci=list(WAYS)))
+@pytest.mark.parametrize("way", list(WAYS))
 def test_force_accepts_other_source_code(way):
     site = Site(way)
     second = migration(1)(site.first)

@@ -7,7 +7,7 @@ import pytest
 from tests.classes.upgrades.callers import Cluster
 from totora import ConfigurationError, InvalidRequest, VersionTooNew
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.release
 
 PROGRAM = """
 from msgspec import Struct

@@ -11,13 +11,14 @@ from msgspec.structs import replace
 
 from tests.classes.upgrades.deployment import SETTINGS, Deployment
 from tests.classes.upgrades.folders import saved
-from tests.machinery.levels import by_level
 from totora import ConfigurationError, Context, Replicated, check_upgrade, command
 from totora.classes.node.user_code.decoding_code import DecodingCode
 from totora.machines import Objects
 from totora.raft.storage.identity import _write, read_identity
 from totora.schema.catalog import DECODING_CODES_MAX, Catalog
 from totora.sim import World
+
+pytestmark = pytest.mark.release
 
 PROGRAM = """
 from dataclasses import dataclass
@@ -204,7 +205,7 @@ async def refused(host, module, verb, *others):
         assert "Price" in message
 
 
-@pytest.mark.parametrize(("container", "record"), CASES[:: by_level(quick=5, ci=1)])
+@pytest.mark.parametrize(("container", "record"), CASES)
 def test_only_an_edit_that_rejects_or_changes_a_value_is_refused(container, record, load):
     async def scenario(host):
         await refused(host, load(source(container, record, REJECTS)), "rejects")

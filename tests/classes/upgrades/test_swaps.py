@@ -11,7 +11,7 @@ from totora import InvalidRequest
 from totora.raft.wire.entries import EntryCodec
 from totora.schema import fitting
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.release
 
 DATACLASS = "@dataclass(frozen=True)\nclass Item"
 

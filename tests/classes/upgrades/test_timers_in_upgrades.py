@@ -25,6 +25,8 @@ from totora import (
 from totora.objects import Dict, Queue
 from totora.sim.world import World
 
+pytestmark = pytest.mark.release
+
 
 @dataclass
 class OldMail:

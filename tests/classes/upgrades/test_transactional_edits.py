@@ -6,7 +6,6 @@ from tests.classes.upgrades.deployment import SITUATIONS
 from tests.classes.upgrades.edits import EDITS
 from tests.classes.upgrades.guide import documented
 from tests.classes.upgrades.transactional_edits import OWN_EDITS, transactional
-from tests.machinery.levels import by_level
 
 TITLE = "edit of a transactional class"
 NO_PREPARE = "add a `prepare()` that changes the state"
@@ -30,12 +29,12 @@ def expected(outcome, execute_on):
     return "kept" if outcome == "detected" and execute_on == "leader" else outcome
 
 
-def in_both_ways(cases, step):
-    return [(*case, way) for case in cases for way in ("all", "leader")][:: by_level(quick=step, ci=1)]
+def in_both_ways(cases):
+    return [(*case, way) for case in cases for way in ("all", "leader")]
 
 
-@pytest.mark.parametrize(("name", "record", "how", "execute_on"), in_both_ways(COMMON, 31))
-@pytest.mark.sampled("record", "execute_on")
+@pytest.mark.release
+@pytest.mark.parametrize(("name", "record", "how", "execute_on"), in_both_ways(COMMON))
 def test_edit_has_the_outcome_of_a_plain_class(name, record, how, execute_on):
     releases = tuple(map(transactional, EDITS[name].releases(record)))
     if name == "remove a field with `removed=`" and execute_on == "leader":  # New rows lack it on all nodes.
@@ -45,8 +44,8 @@ def test_edit_has_the_outcome_of_a_plain_class(name, record, how, execute_on):
     )
 
 
-@pytest.mark.parametrize(("name", "how", "execute_on"), in_both_ways(OWN, 13))
-@pytest.mark.sampled("execute_on")
+@pytest.mark.release
+@pytest.mark.parametrize(("name", "how", "execute_on"), in_both_ways(OWN))
 def test_own_edit_has_documented_outcome(name, how, execute_on):
     # By default, commands run once as soon as the program allows it.
     outcome = SITUATIONS[how](OWN_EDITS[name], "all" if execute_on == "all" else None)

@@ -7,11 +7,12 @@ import pytest
 from tests.classes.upgrades.deployment import SETTINGS, WINDOW_S
 from tests.classes.upgrades.edits import objects_of
 from tests.machinery import probe
-from tests.machinery.levels import by_level
 from totora import Unavailable
 from totora.machines import Objects
 from totora.sim import World
 from totora.state.apply.checksum_entries import ChecksumEntry
+
+pytestmark = pytest.mark.release
 
 SOURCE = """
 from collections import defaultdict
@@ -138,7 +139,7 @@ def repairs(situation, old, new):
     return [fields["node"] for _, _, event, fields in world.log if event == "repaired"]
 
 
-@pytest.mark.parametrize("situation", by_level(quick=[join], ci=[miss_commands, miss_a_release, join]))
+@pytest.mark.parametrize("situation", [miss_commands, miss_a_release, join])
 @pytest.mark.parametrize("name", CASES)
 def test_node_takes_the_acknowledged_state(name, situation):
     hint, *bodies = CASES[name]

@@ -11,7 +11,7 @@ from totora import Client, InvalidRequest, RaftError, Unavailable, VersionTooNew
 from totora.raft.node.health.handover import Handover
 from totora.sim import Host
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.release
 
 LOOSE = changed(OLD, {'"USE"': "self.total += 100"})
 STRICT = changed(

@@ -184,7 +184,7 @@ async def notes_of(shop, key):
     return "".join(each or "-" for each in re.findall(r"note='(\w*)'", await shop.shown(key)))
 
 
-@pytest.mark.ci
+@pytest.mark.release
 @pytest.mark.parametrize("lacking", ["leader", "caller"])
 @pytest.mark.parametrize("style", STYLES)
 def test_update_keeps_lacked_values_or_is_refused(style, lacking):
@@ -242,7 +242,7 @@ MIGRATION = """@migration(2, table="orders")
 """
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_removed_field_is_protected_only_until_its_removal_is_in_force():
     source = PROGRAM.format(**STYLES["dataclass"])
     removing = source.replace("#mark", "@evolved(removed={'note': 2})").replace("#methods", MIGRATION)

@@ -17,6 +17,8 @@ from tests.classes.upgrades.till import NewTill, Till
 from tests.machinery.programs import Program
 from totora import Client, Settings, VersionTooNew
 
+pytestmark = pytest.mark.release
+
 CALLERS = 8
 
 

@@ -52,12 +52,14 @@ def verdict(sources):
     return "refused" if log.conflicts_at_start(earlier[-1], last) else "kept"
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("name", "record"), [each for each in EDITED if each[0] not in NOT_JUDGED_BY_TYPES])
 def test_edit_gets_the_documented_verdict(name, record):
     sources = map(transactional, EDITS[name].releases(record))
     assert verdict(sources) == documented(execute_on="leader")[name]["clean stop"]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", [each for each in OWN_EDITS if each not in NOT_JUDGED_BY_TYPES])
 def test_edit_of_tables_and_jobs_gets_the_documented_verdict(name):
     outcomes = documented("edit of a transactional class", "leader")
@@ -221,6 +223,7 @@ def test_migration_that_has_not_run_and_never_would_is_refused(parts):
         assert "write @migration(3)" in texts(conflicts)
 
 
+@pytest.mark.release
 def test_migration_of_a_new_object_needs_a_version_that_is_not_in_force():
     log = Log(shop(migrations=[2]), version=2)
     conflicts = log.conflicts(shop(migrations=[2], more=NEW_OBJECT))
@@ -234,6 +237,7 @@ def test_migration_of_a_new_object_needs_a_version_that_is_not_in_force():
     assert not log.conflicts(shop(migrations=[2], more=f"Baseline(3), {NEW_OBJECT}"))
 
 
+@pytest.mark.release
 def test_migration_that_has_run_does_not_run_again_under_another_number():
     first = shop(migrations=[2])
     log = Log(first, version=2)
@@ -245,6 +249,7 @@ def test_migration_that_has_run_does_not_run_again_under_another_number():
     assert not log.conflicts(shop(migrations=[("again", 3)], more="Baseline(2)"))
 
 
+@pytest.mark.release
 def test_object_that_is_added_again_has_not_run_its_migration():
     first = shop(migrations=[2], more=NEW_OBJECT)
     removing = shop(migrations=[2], more=f"Removed(3, {NEW_OBJECT})")
@@ -261,6 +266,7 @@ def test_object_that_is_added_again_has_not_run_its_migration():
     assert not list(Upgrade(directory, directory_catalog(removing), 3).conflicts())
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("has_names", [True, False])
 def test_release_with_an_earlier_baseline_returns_with_all_its_migrations(has_names):
     first = directory_catalog(shop(more="Baseline(3)"))
@@ -269,6 +275,7 @@ def test_release_with_an_earlier_baseline_returns_with_all_its_migrations(has_na
     assert not list(Upgrade(directory, previous, 3).conflicts())
 
 
+@pytest.mark.release
 def test_migration_is_renamed_with_a_declaration():
     log = Log(shop(migrations=[2]), version=2)
     assert "@migration(2, renamed='to_2')" in texts(log.conflicts(shop(migrations=[MERGED])))
@@ -293,6 +300,7 @@ def log_without_names(first, version):
     return log
 
 
+@pytest.mark.release
 def test_catalog_without_names_refuses_what_its_counts_show():
     tidied = shop(more="Baseline(2)")
     log = log_without_names(tidied, version=2)
@@ -335,6 +343,7 @@ def test_record_of_a_command_loses_one_field_and_gains_another(added):
     assert log.conflicts(shop(fields=f"{COUNT}; tip: int = 0", id="Order"))
 
 
+@pytest.mark.release
 def test_another_command_is_suggested_only_if_a_declaration_does_not_suffice():
     for fields, needs_command in (PAID, False), (f"{COUNT}; paid: int", True):
         first = shop(fields=fields, id="Order")
@@ -342,6 +351,7 @@ def test_another_command_is_suggested_only_if_a_declaration_does_not_suffice():
         assert ("add another command" in texts(conflicts)) == needs_command
 
 
+@pytest.mark.release
 def test_previous_release_learns_that_a_wider_value_prevents_its_return():
     log = Log(shop())
     wider = shop(fields=OPTIONAL)
@@ -399,6 +409,7 @@ def test_going_back_is_not_promised_if_every_node_can_store_a_wider_value():
     assert obstacle(shop(fields=OPTIONAL, migrations=[2])) is not None
 
 
+@pytest.mark.release
 def test_exact_type_decides_which_attribute_was_renamed():
     """`total` could be read as `optional` too, but that would leave no successor of its type for `maybe`."""
     log = Log(shop(attribute="total: int; maybe: int | None"))
@@ -409,6 +420,7 @@ def test_exact_type_decides_which_attribute_was_renamed():
     }
 
 
+@pytest.mark.release
 def test_field_in_the_middle_of_an_array_is_no_addition():
     """The last position is new, but the field there is not."""
     log = Log(shop(fields=PAID, options=ARRAY, id="Order"))
@@ -416,6 +428,7 @@ def test_field_in_the_middle_of_an_array_is_no_addition():
     assert log.conflicts(shop(fields=f"{COUNT}; tip: int = 0; paid: int = 0", options=ARRAY, id="Order"))
 
 
+@pytest.mark.release
 def test_field_that_moves_to_the_position_of_a_removed_one_is_reported_as_moved():
     parts = {"options": ARRAY, "more": VALUES}
     log = Log(shop(fields=f"{PAID}; tip: int = 0", **parts))
@@ -501,6 +514,7 @@ EXAMPLES = {
 
 
 # Only a node that executes the log asks about the marks of queues. A test above does that too.
+@pytest.mark.release
 @pytest.mark.parametrize(
     "kind", [each for each in get_args(kinds.Problem) if each is not kinds.QueueAddedTooLate]
 )

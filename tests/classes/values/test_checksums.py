@@ -62,6 +62,7 @@ DIFFERENT = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("container", CONTAINERS)
 def test_only_different_states_differ(container):
     put, _ = CONTAINERS[container]
@@ -71,6 +72,7 @@ def test_only_different_states_differ(container):
         assert differing(*(checksums(a=put(hint, each)) for each in values)), values
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("record", RECORDS)
 def test_added_fields_are_not_compared(record):
     old, new = RECORDS[record]([("paid", int)]), RECORDS[record]([("paid", float), ("note", str)])
@@ -81,6 +83,7 @@ def test_added_fields_are_not_compared(record):
     assert fingerprint(Any, [old]) != fingerprint(Any, [new])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", KEYS.values(), ids=list(KEYS))
 def test_values_are_compared_with_records_as_their_keys(make):
     def seats(fields, *guests):
@@ -131,6 +134,7 @@ def test_key_may_have_an_unset_field_or_none():
         assert differing(one, other)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("wider", "one"), [(float, 1.0), (int | float, 1), (Any, 1), (int | None, 1)])
 def test_keys_may_get_a_wider_type(wider, one):
     for hint, key in (
@@ -148,6 +152,7 @@ def test_empty_buckets_are_compared():
     assert differing(one, other) == ["Shop.a"]
 
 
+@pytest.mark.slow
 def test_pieces_and_restarts_change_nothing(monkeypatch):
     numbers = list(range(300))
     shop = holder(a=(list[float], numbers), b=(set[int], set(numbers)), c=(dict, dict(enumerate(numbers))))
@@ -170,6 +175,7 @@ def digest(result, is_keyed):
     return alone
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("container", sorted(CONTAINERS.keys() - {"buckets"}))
 @pytest.mark.parametrize("is_keyed", [False, True])
 def test_digests_of_results(container, is_keyed):

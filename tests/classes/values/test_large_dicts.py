@@ -18,6 +18,7 @@ def set_of(count, size_bytes):
     return seen
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("count", "size_bytes"), [(15, 4), (16, 4), (65_535, 16), (65_536, 16), (200, 8_000)]
 )

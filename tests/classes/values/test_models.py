@@ -114,6 +114,7 @@ def carried(value, kind):
     return EntryCodec(kind).decode(EntryCodec(type(value)).encode(value))
 
 
+@pytest.mark.slow
 def test_validation_runs_only_at_the_caller(tmp_path):
     CALLS.clear()
     order, nodes = Order(cents=49), free_addresses(1)
@@ -158,6 +159,7 @@ SUPPORTED = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("value", SUPPORTED.values(), ids=SUPPORTED)
 def test_model_arrives_unchanged(value):
     restored, losses = restart(holder(rows=(list[type(value)], [value])))
@@ -186,6 +188,7 @@ class Pets(Replicated):
         return Page(items=[each for each in self.rows if each != pet])
 
 
+@pytest.mark.slow
 def test_union_works_in_each_use(tmp_path):
     nodes, pets, by_name = free_addresses(1), Pets(), Dict(Pet)
     node = Node(1, nodes, objects=[Pets(), Dict(Pet)], data_dir=tmp_path)
@@ -272,6 +275,7 @@ def shop(argument=int, result=int, state=int):
     return Shop()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("use", ["argument", "result", "state", "value"])
 @pytest.mark.parametrize("error", REFUSED)
 def test_unsupported_model_is_refused_at_the_start(error, use, tmp_path):
@@ -284,6 +288,7 @@ def test_unsupported_model_is_refused_at_the_start(error, use, tmp_path):
         start(REFUSED[error])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("value", "error"),
     [
@@ -315,6 +320,7 @@ def test_missing_field_is_not_computed():
         EntryCodec(Order).decode(msgspec.msgpack.encode({"cents": 1}))
 
 
+@pytest.mark.slow
 def test_swap_accepts_an_equal_model():
     seats = Dict(list[Seat])
     with Service(seats, settings=Settings(request_timeout_s=HANG_S)).testing():
@@ -325,6 +331,7 @@ def test_swap_accepts_an_equal_model():
         assert seats.get.wait("a") == [Seat(row=2)]
 
 
+@pytest.mark.slow
 def test_swap_notices_changes_that_eq_ignores():
     class Account(BaseModel):
         id: int
@@ -343,6 +350,7 @@ def test_swap_notices_changes_that_eq_ignores():
         assert not accounts.swap.wait("a", {}, None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("between", "result"), [(Seat(row=0), 2), (Seat(row=1), 1)])
 def test_swap_compares_again_after_a_change(between, result):
     seats = Dict(dict[str, Seat])  # The leader cannot match items in another order, so the caller does.
@@ -368,6 +376,7 @@ def test_unset_fields_do_not_count_in_comparisons():
     assert digests[0] == digests[1] != digests[2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [dict, Buckets])
 @pytest.mark.parametrize("items", [[], [("a", Seat())]])
 def test_snapshot_with_a_model_needs_this_release(kind, items):
@@ -442,6 +451,7 @@ def test_old_pydantic_is_refused(monkeypatch):
         Dict(row(int))
 
 
+@pytest.mark.slow
 def test_pydantic_is_not_imported():
     program = "import sys, totora.objects as o; o.Dict(list[int]); sys.exit('pydantic' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", program], check=False).returncode == 0

@@ -17,6 +17,8 @@ from totora.machines import Objects
 from totora.state.apply.checksum_entries import differing_names, pack
 from totora.state.machine.checksums import differing
 
+pytestmark = pytest.mark.slow
+
 DIVISIONS = ["AA", "ABB", "ABA", "ABCB", "ABCC", "ABCDEE"]
 """The classes of the levels of a thread. The last one is that of an earlier level."""
 

@@ -46,6 +46,7 @@ def restored(old: Replicated, new: ReplicatedT, version: int | None = None) -> R
     return new
 
 
+@pytest.mark.slow
 def test_snapshot_matches_55eaf35() -> None:
     """Nodes of both releases share their snapshots. The expected digest was computed with that release."""
     store = Store()
@@ -94,6 +95,7 @@ class Lighter(Replicated, removed={"weight": 2}):
     def add(self, sku: str) -> None: ...
 
 
+@pytest.mark.slow
 def test_renamed_attribute_keeps_content_and_stored_name() -> None:
     """Therefore programs with either name can use and compare each other's snapshots."""
     old, new = Stock("it"), Renamed("it")
@@ -267,6 +269,7 @@ def test_unserializable_types_are_detected_early() -> None:
     assert not Objects([Store()]).signature.problems
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [3, 200_000])
 def test_snapshot_that_could_not_be_restored_names_the_attribute(size: int) -> None:
     """The size of the value does not matter."""
@@ -289,6 +292,7 @@ def test_snapshot_that_could_not_be_restored_names_the_attribute(size: int) -> N
         machine.snapshot()
 
 
+@pytest.mark.slow
 def test_length_constraint_applies_to_whole_value() -> None:
     class Long(Replicated):
         numbers: Annotated[list[int], msgspec.Meta(min_length=300_000)] = [0] * 300_000

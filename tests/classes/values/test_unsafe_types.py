@@ -18,6 +18,8 @@ from totora.objects import Dict, Queue
 from totora.raft.wire.entries import EntryCodec
 from totora.schema.decoding import decoder_of
 
+pytestmark = pytest.mark.slow
+
 T = TypeVar("T")
 
 Count = Annotated[int, Meta(ge=0)]

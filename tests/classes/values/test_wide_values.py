@@ -96,6 +96,7 @@ def holding(place, value):
     return holder(value=(hint, make(value)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("value", VALUES)
 @pytest.mark.parametrize("place", PLACES)
 def test_value_is_restored_and_compared(place, value):
@@ -124,6 +125,7 @@ OTHER_FIELDS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", OTHER_FIELDS)
 def test_other_field_of_its_record_is_restored(name):
     hint, value = OTHER_FIELDS[name]
@@ -134,6 +136,7 @@ def test_other_field_of_its_record_is_restored(name):
         assert (restored.value, repr(restored.value), losses) == (rows, repr(rows), [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", RECORDS)
 def test_large_field_with_it_is_encoded_in_steps(kind):
     row = RECORDS[kind]([("items", list[int])])
@@ -154,6 +157,7 @@ def below(frames, function):
     return below(frames - 1, function) if frames else function()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "make",
     [lambda depth: nested(depth, 2**64), lambda depth: nested(100, [2**64, nested(depth, 1)])],
@@ -248,6 +252,7 @@ def test_row_with_bytes_that_look_like_it_is_restored_without_a_check(monkeypatc
     assert restored.value["a"] == Upload(LOOK_ALIKE)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("padding", [0, 16_000], ids=["same piece", "other piece"])
 def test_deep_value_beside_it_is_restored(padding):
     """A large list is verified in pieces, but restored at once."""
@@ -256,6 +261,7 @@ def test_deep_value_beside_it_is_restored(padding):
     assert restored.value == items
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("value", VALUES)
 @pytest.mark.parametrize("hint", [float, Decimal, bytes, Literal[1], Literal["a"]], ids=repr)
 def test_it_is_refused_in_place_of_another_type(hint, value):
@@ -277,6 +283,7 @@ def test_record_that_differs_from_that_of_msgspec_is_refused():
         restart(holder(value=(list[Measured], [Measured(2**64)])))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [list, dict])
 def test_large_collection_is_restored_in_the_pieces_that_were_verified(kind):
     """The builder cannot decode this time, and gets only the piece with the wide value."""
@@ -293,6 +300,7 @@ def test_buckets_refuse_it_as_a_stored_key():
         Objects([holder(value=(Buckets[int], Buckets()))]).restore(parts)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("value", [2**64, 2**64 + 1, 10**400], ids=["exact", "rounded", "no float"])
 def test_change_to_float_is_refused_if_it_rounds(value):
     parts, edited = Objects([holder(value=(int, value))]).snapshot(), holder(value=(float, 0.0))
@@ -304,6 +312,7 @@ def test_change_to_float_is_refused_if_it_rounds(value):
             Objects([edited]).restore(parts)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("value", VALUES)
 def test_decoder_of_an_earlier_release_refuses_it(value):
     """Also in a place that allows any type."""
@@ -313,6 +322,7 @@ def test_decoder_of_an_earlier_release_refuses_it(value):
         msgspec.msgpack.decode(data)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hint", [str, Any])
 def test_transactional_class_refuses_it(hint):
     plain = holder(value=(dict[str, hint], {"a": "\ud83d"}))

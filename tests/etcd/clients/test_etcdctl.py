@@ -12,7 +12,7 @@ from support.etcd import Cluster
 from support.waiting import eventually_in_thread
 from tests.etcd.clients.etcdctl import Etcdctl
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture

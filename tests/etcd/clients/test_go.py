@@ -12,7 +12,7 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import totora
 from tests.etcd.clients.servers import running_servers
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(autouse=True)

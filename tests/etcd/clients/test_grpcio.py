@@ -14,7 +14,7 @@ from tests.cli.shell import running_cluster
 from tests.etcd.clients.servers import ENVIRONMENT
 from tests.machinery.certificates import Authority
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 
 def read_metrics(address, context):

@@ -14,7 +14,7 @@ from support.etcd import Cluster
 from support.waiting import HANG_S
 from tests.etcd.clients.servers import ENVIRONMENT, find_program
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 PROGRAMS: Final = Path(__file__).parent / "programs"
 

@@ -16,7 +16,7 @@ from tests.etcd.clients.kubeadm import Kubeadm
 from tests.etcd.clients.kubernetes import POLL_S, ControlPlane
 from tests.etcd.clients.writer import Writer
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 MAPS: Final = "/api/v1/namespaces/shop/configmaps"
 

@@ -20,7 +20,7 @@ from tests.etcd.clients.kubernetes import POLL_S, ControlPlane
 from tests.machinery.pages import ROOT, block, guide
 from totora.cli.commands.status import status
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 PODS = "/api/v1/namespaces/default/pods"
 NAMES = "raft-0", "raft-1", "raft-2"

@@ -13,7 +13,7 @@ from tests.etcd.clients.moving import Program, WithFiles
 from tests.etcd.clients.postgresql import Databases
 from tests.etcd.clients.writer import Writer
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 
 def test_no_acknowledged_row_is_lost(tmp_path: Path) -> None:

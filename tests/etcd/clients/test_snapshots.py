@@ -21,7 +21,7 @@ from totora.etcd.snapshots import writer
 from totora.etcd.wire.gateway_json import plain
 from totora.etcd.wire.kv import CompactionRequest
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 PATHS = {
     "put": "kv/put",

@@ -17,6 +17,8 @@ from tests.machinery.nodes import QUICK
 from totora import ConfigurationError, Discovery, RaftNode, append_request, index_range
 from totora.types import Address, NodeId
 
+pytestmark = pytest.mark.slow
+
 
 def start(id: NodeId, nodes: dict[NodeId, Address], folder: Path) -> Pair[str]:
     discovery = Discovery(list(nodes.values()), len(nodes), nodes[id])

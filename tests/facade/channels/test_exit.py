@@ -16,6 +16,8 @@ from totora.raft.storage.identity import IDENTITY, Identity
 from totora.raft.storage.recovery import recover
 from totora.raft.system.disk import RealDisk
 
+pytestmark = pytest.mark.slow
+
 PRELUDE: Final = """
 import os, sys, threading, warnings
 from support.waiting import HANG_S

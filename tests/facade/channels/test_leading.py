@@ -127,6 +127,7 @@ def test_error_of_the_body_is_not_hidden_by_the_loss(opened):
         raise KeyError
 
 
+@pytest.mark.slow
 def test_node_keeps_nothing_of_a_forgotten_iterator_or_a_block_that_was_left(opened):
     node, _ = opened
     leaders = node.leaders()

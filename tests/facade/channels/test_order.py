@@ -11,7 +11,7 @@ import pytest
 
 from support.waiting import HANG_S
 from tests.facade.channels.pairs import alone, blocked, error_in, received, values
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from totora import (
     ClientRequest,
     Err,
@@ -84,9 +84,10 @@ def check(response: Response[str], expected: Expected) -> None:
         assert (error.last_index, error.last_term) == expected.last
 
 
+@pytest.mark.slow
 def test_mix_of_requests_takes_effect_in_sending_order() -> None:
     """Appends, conditional appends and ranges, without a pause; which fail and what each sees follows from the order."""
-    for seed in range(by_level(quick=2, ci=8)):
+    for seed in range(sized(small=2, large=8)):
         rng = random.Random(seed)
         with alone() as (requests, responses):
             requests.send(append_request(["first"], prev_log_index=0, prev_log_term=0))
@@ -94,13 +95,14 @@ def test_mix_of_requests_takes_effect_in_sending_order() -> None:
             model = Model(first.index, first.term)
             model.log.append("first")
             kinds = [model.append, model.conditional, model.range]
-            asked = [rng.choice(kinds)(rng, n) for n in range(by_level(quick=100, ci=300))]
+            asked = [rng.choice(kinds)(rng, n) for n in range(sized(small=100, large=300))]
             for request, _ in asked:
                 requests.send(request)
             for (_, expected), answer in zip(asked, received(responses, len(asked)), strict=True):
                 check(answer, expected)
 
 
+@pytest.mark.slow
 def test_indexes_and_terms_rise_with_the_order_of_sending() -> None:
     with alone() as (requests, responses):
         for n in range(500):
@@ -112,7 +114,7 @@ def test_indexes_and_terms_rise_with_the_order_of_sending() -> None:
 
 def test_many_threads_send_and_many_receive() -> None:
     """Each response is received once, by somebody; what each thread sent stands in its own order."""
-    senders, receivers, each = 8, 3, by_level(quick=100, ci=1_000)
+    senders, receivers, each = 8, 3, sized(small=100, large=1_000)
     received_by: list[Response[str]] = []
     lock = threading.Lock()
     left = threading.Semaphore(senders * each)

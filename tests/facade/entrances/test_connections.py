@@ -13,6 +13,8 @@ from tests.machinery.connections import in_async_transaction, in_transaction
 from totora.sqlite import SqlDatabase
 from totora.sqlite.connections.leader.single_writes import SingleWrites
 
+pytestmark = pytest.mark.slow
+
 VALUES = [
     [None, True, -(2**63), 2**63 - 1, -0.0, 0.1, float("inf"), float("nan")],
     ["", "1", "é\0😀", b"", b"\xff", bytearray(b"a"), "x" * 10_000],
@@ -80,8 +82,8 @@ class Echo(SqlDatabase):
     ("cluster", "transport"),
     [
         ("simulated", "tcp"),
-        pytest.param("simulated", "udp", marks=pytest.mark.ci),
-        *(pytest.param("real", transport, marks=pytest.mark.ci) for transport in ("tcp", "udp", "own")),
+        ("simulated", "udp"),
+        *(("real", transport) for transport in ("tcp", "udp", "own")),
     ],
 )
 def test_value_is_kept_or_refused_as_in_sqlite3(cluster, transport, tmp_path, monkeypatch):

@@ -47,6 +47,7 @@ def annotated(result=int, query=Add, answer=int):
     return Shop
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hint", UNUSABLE, ids=range(len(UNUSABLE)))
 @pytest.mark.parametrize(
     ("place", "text"),
@@ -115,6 +116,7 @@ def test_encoded_field_has_the_same_limit_of_depth():
         cluster.start().propose(kind(msgspec.Raw(msgspec.msgpack.encode(nested(200)))))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("entry", ["x" * 500_000, bytes(500_000), ["x" * 500_000]], ids=type)
 @pytest.mark.parametrize("way", [awaited, as_coroutine])
 def test_endless_append_is_refused_early(way, entry):
@@ -139,6 +141,7 @@ HUGE = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hint", HUGE, ids=str)
 def test_huge_entry_is_neither_encoded_nor_copied(hint):
     entry = HUGE[hint]()
@@ -166,6 +169,7 @@ def test_usual_entry_needs_no_further_walk(entry, monkeypatch):
     assert codec.decode(codec.encode(entry)) == entry
 
 
+@pytest.mark.slow
 def test_query_keeps_its_higher_limit():
     assert EntryCodec(str, warn=pytest.fail).encode("x" * QUERY_BYTES_MAX)
     with ExitStack() as stack:
@@ -207,7 +211,7 @@ def test_value_beyond_the_stack_is_refused_like_any_deep_one():
         cluster.start().propose(nested(2_000))
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_range_without_an_end_has_the_usual_limit():
     with Cluster(1, entry_type=bytes) as cluster:
         cluster.start()
@@ -244,12 +248,14 @@ class Total:
         self.value, self.names = ast.literal_eval(b"".join(parts).decode())
 
 
+@pytest.mark.slow
 def test_simulator_accepts_defaults_in_the_class():
     with Cluster(3, machine=Total) as cluster:
         cluster.start().apply(5)
         cluster.restart(1).settle()
 
 
+@pytest.mark.slow
 def test_simulator_finds_a_value_that_falls_back_to_its_default():
     class Forgetful(Total):
         def restore(self, parts): ...

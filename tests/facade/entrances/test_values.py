@@ -15,11 +15,7 @@ from tests.facade.entrances.states import STATES
 from tests.facade.entrances.values import VALUES, Case, change, nested
 from totora import InvalidRequest
 
-SAMPLE = {
-    ("simulated", "tcp", "memory", "str"),
-    ("simulated", "tcp", "memory", "struct"),
-    ("simulated", "udp", "log", "dict"),
-}
+pytestmark = pytest.mark.slow
 
 
 def rows():
@@ -32,7 +28,7 @@ def rows():
         if cluster != "simulated" and state == "methods" and annotation not in ("dict", "struct"):
             continue  # Real entrances add only the copies between threads, which mutable values show.
         if cluster != "channels" or state == "log":  # `RaftNode.start` takes no machine.
-            yield pytest.param(*row, marks=() if row in SAMPLE else pytest.mark.ci)
+            yield row
 
 
 def with_exceptions(case, state, entrance, method):

@@ -16,6 +16,8 @@ from totora import Client, ConfigurationError, LeaseLost, Node, NodeStopped, Ser
 from totora.etcd import Etcd
 from totora.objects import Counter, Dict, Locks
 
+pytestmark = pytest.mark.slow
+
 
 def test_threads_and_loops_at_once(shop):
     shop.service.close()  # All of them make the first call.

@@ -85,6 +85,7 @@ def stopped_loop(caller):
         release.set()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CALLS)
 @pytest.mark.parametrize("through", ["service", "node"])
 def test_later_change_has_no_effect(name, through):
@@ -112,6 +113,7 @@ def test_later_change_has_no_effect(name, through):
             assert run(main()) == [1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_ready_made", [False, True])
 def test_blocking_call_is_not_affected_while_it_connects_or_waits(is_ready_made):
     program, items = Program(), [1]
@@ -129,6 +131,7 @@ def test_blocking_call_is_not_affected_while_it_connects_or_waits(is_ready_made)
         assert items == []
 
 
+@pytest.mark.slow
 def test_value_that_contains_itself_is_refused():
     program, items = Program(), []
     items.append(items)

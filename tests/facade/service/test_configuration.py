@@ -13,6 +13,8 @@ from totora import ConfigurationError, Node, Replicated, Service, Settings, comm
 from totora.environment import REPLACED_ARGUMENTS, ClusterConfig
 from totora.types import format_address
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def configured(monkeypatch):

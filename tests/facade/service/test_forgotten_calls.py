@@ -115,6 +115,7 @@ def as_condition(method, arguments):
         result.close()
 
 
+@pytest.mark.slow
 @entrances
 @pytest.mark.parametrize("slip", [as_statement, as_condition])
 def test_call_in_synchronous_code_raises(entrance, slip):
@@ -133,6 +134,7 @@ def test_call_in_synchronous_code_raises(entrance, slip):
     run(scenario())
 
 
+@pytest.mark.slow
 @entrances
 def test_pending_result_warns_as_a_condition(entrance):
     async def scenario():
@@ -154,6 +156,7 @@ def test_pending_result_warns_as_a_condition(entrance):
     run(scenario())
 
 
+@pytest.mark.slow
 @entrances
 @pytest.mark.filterwarnings("ignore:.* was neither awaited nor waited for")
 def test_each_dropped_call_raises_or_is_logged(entrance, caplog):
@@ -179,6 +182,7 @@ def test_each_dropped_call_raises_or_is_logged(entrance, caplog):
     run(scenario())
 
 
+@pytest.mark.slow
 @entrances
 @pytest.mark.filterwarnings("ignore:.* was neither awaited nor waited for")
 def test_refused_job_without_await_is_logged(entrance, caplog):
@@ -191,6 +195,7 @@ def test_refused_job_without_await_is_logged(entrance, caplog):
     run(scenario())
 
 
+@pytest.mark.slow
 def test_synchronous_code_can_pass_a_call_to_an_event_loop(caplog):
     jobs = Queue(str)
     with Service(jobs).testing():
@@ -202,6 +207,7 @@ def test_synchronous_code_can_pass_a_call_to_an_event_loop(caplog):
     assert "neither awaited" not in caplog.text
 
 
+@pytest.mark.slow
 def test_function_in_c_can_collect_calls():
     async def gathered(calls):
         return await asyncio.gather(*calls)
@@ -252,6 +258,7 @@ STATEMENTS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("function", FUNCTIONS)
 @pytest.mark.parametrize("program", ["{}", "def slip():\n    {}\n    return app.name, app.name\nslip()"])
 def test_statement_raises(function, program):
@@ -273,6 +280,7 @@ def test_statement_raises(function, program):
                     exec(source, names)  # noqa: S102
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_kept", [True, False])
 def test_dropped_call_fails_a_test(is_kept):
     jobs = Queue(int)
@@ -293,6 +301,7 @@ def test_dropped_call_fails_a_test(is_kept):
         call.close()
 
 
+@pytest.mark.slow
 def test_run_as_a_statement_raises():
     jobs = Queue(int)
     with Service(jobs).testing():
@@ -302,6 +311,7 @@ def test_run_as_a_statement_raises():
         assert asyncio.run(jobs.put.run(1)) == 1
 
 
+@pytest.mark.slow
 def test_pending_result_warns_of_a_comparison_but_stays_in_collections():
     async def scenario():
         async with opened("node") as objects:
@@ -329,6 +339,7 @@ def test_once_is_still_a_coroutine_function():
     assert list(inspect.signature(once.run).parameters) == ["job", "timeout_s"]
 
 
+@pytest.mark.slow
 def test_repeated_query_of_a_service_warns_as_a_condition():
     """After a few calls, the caller does its own I/O, which creates the future in another place."""
 
@@ -353,6 +364,7 @@ def test_repeated_query_of_a_service_warns_as_a_condition():
     run(scenario())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("earlier_calls", [0, 30], ids=["portal", "own I/O"])
 @pytest.mark.parametrize("is_closed_first", [True, False])
 def test_error_is_logged_if_the_loop_of_its_caller_has_ended(earlier_calls, is_closed_first, caplog):
@@ -386,6 +398,7 @@ def test_error_is_logged_if_the_loop_of_its_caller_has_ended(earlier_calls, is_c
     assert [each.exc_info[1].args for each in caplog.records if each.exc_info] == [("forgotten",)]
 
 
+@pytest.mark.slow
 def test_iterator_warns_as_a_condition():
     async def scenario():
         async with opened("node") as objects:

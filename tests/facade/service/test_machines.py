@@ -106,6 +106,7 @@ def awaited(ask, *args, **options):
     return asyncio.run(call())
 
 
+@pytest.mark.slow
 def test_results_and_errors_keep_their_classes(service):
     for call in (service.wait, awaited):
         with service.testing():  # The second block starts empty too.
@@ -119,12 +120,14 @@ def test_results_and_errors_keep_their_classes(service):
             assert call(service.query, 0, read=Stale(5)) == Sum(16)
 
 
+@pytest.mark.slow
 def test_threads_share_a_service(service):
     with service.testing(), ThreadPoolExecutor(4) as pool:
         sums = pool.map(lambda call: call(service.apply, 1).value, [service.wait, awaited] * 10)
         assert sorted(sums) == list(range(1, 21))
 
 
+@pytest.mark.slow
 def test_call_from_the_machine_is_refused(service):
     with service.testing():
         for ask in (service.apply, service.query):
@@ -134,6 +137,7 @@ def test_call_from_the_machine_is_refused(service):
         assert service.wait(service.query, 0) == Sum(0)
 
 
+@pytest.mark.slow
 def test_embedded_node_refuses_it_too(service):
     """The outcome of a command must not depend on how its node was started."""
     node = Node(1, "1=127.0.0.1:1", bind=("127.0.0.1", 0), machine=service.machine, entry_type=int)
@@ -149,6 +153,7 @@ def test_client_still_wraps_errors():
         assert isinstance(raised.value.error, RemoteError)
 
 
+@pytest.mark.slow
 def test_testing_holds_a_migration():
     class Migrated(InSqlite):
         migrations = {2: "INSERT INTO numbers VALUES (7)"}  # noqa: RUF012
@@ -159,6 +164,7 @@ def test_testing_holds_a_migration():
             assert service.wait(service.query, 0) == Sum(total)
 
 
+@pytest.mark.slow
 def test_each_test_gets_a_copy_of_a_sqlite_machine():
     class Remembering(InSqlite):
         def __init__(self, seen):

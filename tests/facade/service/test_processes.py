@@ -16,6 +16,8 @@ from tests.machinery.pages import ROOT, write_files
 from totora import Node, tls_contexts
 from totora.types import format_address
 
+pytestmark = pytest.mark.slow
+
 PROGRAMS = "tests.facade.service.programs"
 
 
@@ -33,24 +35,21 @@ def run_module(*arguments, cwd=ROOT, **variables):
     assert "Traceback" not in done.stderr, done.stderr
 
 
-@pytest.mark.parametrize("name", ["fork", "mirror_in_children", pytest.param("gevent", marks=pytest.mark.ci)])
+@pytest.mark.parametrize("name", ["fork", "mirror_in_children", "gevent"])
 def test_program(name):
     run_module(PROGRAMS, name)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("name", ["leading_in_greenlets", "leading_in_a_child"])
 def test_leadership_in_a_host_process(name):
     run_module(PROGRAMS, name)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("name", ["reentered", "greenlets_of_one_thread", "after_main_thread"])
 def test_first_call_opens_one_client(name, shop):
     run_module(PROGRAMS, name)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("name", ["fork_then_gevent", "gevent_then_fork", "after_main_thread"])
 def test_program_with_tls_and_hostname(name, tmp_path):
     authority, nodes = trustme.CA(), free_addresses(1)
@@ -62,14 +61,12 @@ def test_program_with_tls_and_hostname(name, tmp_path):
         run_module(PROGRAMS, name, TOTORA_NODES=f"1=localhost:{nodes[1][1]}", **files)
 
 
-@pytest.mark.ci
 def test_interrupted_waiter_leaves_the_queue_at_exit(shop):
     with shop.locks.lock("a", ttl_s=3_600):
         run_module(PROGRAMS, "exit_while_waiting")
     assert shop.locks.lock("a").holders.wait() == []
 
 
-@pytest.mark.ci
 def test_guide_with_xdist(tmp_path):
     write_files(tmp_path, "objects", only="bank.py")
     write_files(tmp_path, "testing")
@@ -77,7 +74,6 @@ def test_guide_with_xdist(tmp_path):
     run_module("pytest", "-p", "xdist.plugin", "-n2", "-Werror", "--basetemp=tmp", cwd=tmp_path, **plugins)
 
 
-@pytest.mark.ci
 def test_killed_leader_fails_no_call(tmp_path):
     nodes = ",".join(f"{id}={format_address(address)}" for id, address in free_addresses(3).items())
     shop, processes = Shop(nodes=nodes), {}

@@ -53,7 +53,7 @@ def test_history_shows_repeated_and_reordered_additions(results, is_linearizable
     assert check_history(history_of(records, 3)).ok == is_linearizable
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_history_is_linearizable(tmp_path):
     authority, nodes, counter = trustme.CA(), free_addresses(3), Counter()
     ca, listed = str(tmp_path / "ca.pem"), ",".join(f"{id}={format_address(at)}" for id, at in nodes.items())

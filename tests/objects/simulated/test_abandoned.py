@@ -50,6 +50,7 @@ def test_late_result_is_given_back(cluster, how):
         cluster.call(lambda _, task=task: task.done(), at=caller)
 
 
+@pytest.mark.slow
 def test_waiter_has_left_when_its_call_ends(cluster):
     lock = cluster.attach(Locks()).lock("x", ttl_s=TTL_S)
     leases = cluster.machine(cluster.leader()).objects["leases"]
@@ -65,6 +66,7 @@ def test_waiter_has_left_when_its_call_ends(cluster):
     cluster.call(work, at=cluster.leader())
 
 
+@pytest.mark.slow
 def test_release_continues_after_an_outage(cluster):
     lock, jobs = cluster.attach(Locks()).lock("x", ttl_s=TTL_S), cluster.attach(Queue(str, ttl_s=TTL_S))
     caller = follower(cluster)
@@ -92,6 +94,7 @@ def test_dead_workers_use_no_deliveries(cluster, deliveries_max):
     assert cluster.call(lambda _: alive.dead_letters.count()) == (deliveries_max or 0), "a claimed job counts"
 
 
+@pytest.mark.slow
 def test_leases_end_after_an_overload(cluster, monkeypatch):
     lock, leader = cluster.attach(Locks()).lock("x", ttl_s=TTL_S), cluster.leader()
 
@@ -108,6 +111,7 @@ def test_leases_end_after_an_overload(cluster, monkeypatch):
     assert cluster.advance(2).machine(leader).objects["leases"].ttls == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", ["done", "reject"])
 def test_failed_end_of_a_job_can_be_repeated(cluster, method):
     jobs, caller = cluster.attach(Queue(str, ttl_s=TTL_S)), follower(cluster)
@@ -121,6 +125,7 @@ def test_failed_end_of_a_job_can_be_repeated(cluster, method):
     assert cluster.machine(caller).objects["Queue"].jobs == {}
 
 
+@pytest.mark.slow
 def test_lost_lock_is_free_after_an_outage(cluster):
     lock = cluster.attach(Locks()).lock("x", ttl_s=20)
 
@@ -135,6 +140,7 @@ def test_lost_lock_is_free_after_an_outage(cluster):
     assert cluster.heal().advance(10).machine(1).objects["leases"].ttls == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("then", ["give_back", "done"])
 def test_worker_decides_after_a_refused_done(cluster, monkeypatch, then):
     jobs = cluster.attach(Queue(str, ttl_s=TTL_S))
@@ -152,6 +158,7 @@ def test_worker_decides_after_a_refused_done(cluster, monkeypatch, then):
     assert (count.waiting, count.taken) == (then == "give_back", 0)
 
 
+@pytest.mark.slow
 def test_repeated_done_mentions_the_first_call(cluster):
     jobs = cluster.attach(Queue(str, ttl_s=TTL_S))
     _, task = cluster.call(lambda _: asyncio.gather(jobs.put(""), jobs.take()))

@@ -16,6 +16,8 @@ from totora.objects import Jobs, Queue
 from totora.raft.core import versions
 from totora.sim import Cluster
 
+pytestmark = pytest.mark.slow
+
 SMALL = Settings(segment_bytes=64 << 10, snapshot_bytes=2_000)
 
 
@@ -119,7 +121,6 @@ def test_without_a_limit_a_job_is_delivered_for_ever(cluster: Cluster) -> None:
     call(cluster, work)
 
 
-@pytest.mark.ci
 def test_dead_letters_survive_snapshots_and_restarts(cluster: Cluster) -> None:
     jobs = cluster.attach(Queue(str))
 

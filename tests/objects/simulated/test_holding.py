@@ -64,6 +64,7 @@ def acquired(cluster: Cluster, *, at: int | None = None) -> Held:
 # -- waiting
 
 
+@pytest.mark.slow
 def test_lock_is_mutually_exclusive(cluster: Cluster) -> None:
     """Clients get the lock in the order of their requests, through any node.
 
@@ -80,6 +81,7 @@ def test_lock_is_mutually_exclusive(cluster: Cluster) -> None:
     assert room(cluster) == (0, 0)
 
 
+@pytest.mark.slow
 def test_long_wait_keeps_queue_position(cluster: Cluster) -> None:
     first = hold(cluster, 3 * TTL_S)
     cluster.advance(0.1)
@@ -89,6 +91,7 @@ def test_long_wait_keeps_queue_position(cluster: Cluster) -> None:
     assert [each.result()[0] for each in (first, second, third)] == [1, 2, 3]
 
 
+@pytest.mark.slow
 def test_timed_out_waiter_leaves_queue(cluster: Cluster) -> None:
     working = hold(cluster, 5)
     cluster.advance(0.1)
@@ -102,6 +105,7 @@ def test_timed_out_waiter_leaves_queue(cluster: Cluster) -> None:
     working.result()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("others", [0, 1])
 @pytest.mark.parametrize("after_s", [0.0, 0.0001, 0.0003])
 def test_cancellation_releases_lock(cluster: Cluster, others: int, after_s: float) -> None:
@@ -122,6 +126,7 @@ def test_cancellation_releases_lock(cluster: Cluster, others: int, after_s: floa
     assert room(cluster) == (others, 0)
 
 
+@pytest.mark.slow
 def test_cancelled_waiter_leaves_queue(cluster: Cluster) -> None:
     acquired(cluster)
     lock = cluster.attach(Locks()).lock("x", ttl_s=1_000)
@@ -143,6 +148,7 @@ def test_cancelled_waiter_leaves_queue(cluster: Cluster) -> None:
     assert room(cluster) == (1, 0)
 
 
+@pytest.mark.slow
 def test_nonblocking_acquire(cluster: Cluster) -> None:
     lock = cluster.attach(Locks()).lock("x")
     held = cluster.call(lambda _: lock.try_acquire())
@@ -153,6 +159,7 @@ def test_nonblocking_acquire(cluster: Cluster) -> None:
     assert cluster.call(lambda _: lock.try_acquire()) is not None
 
 
+@pytest.mark.slow
 def test_acquire_waits_for_leader(cluster: Cluster) -> None:
     """The client waits longer than the timeout of a single request."""
     leader = cluster.leader()
@@ -165,6 +172,7 @@ def test_acquire_waits_for_leader(cluster: Cluster) -> None:
     asked.result()
 
 
+@pytest.mark.slow
 def test_semaphore_may_be_entered_twice_by_one_task(cluster: Cluster) -> None:
     semaphore = cluster.attach(Locks()).semaphore("x", 2)
 
@@ -183,6 +191,7 @@ def test_semaphore_may_be_entered_twice_by_one_task(cluster: Cluster) -> None:
 # -- lost locks
 
 
+@pytest.mark.slow
 def test_lost_lock_cancels_body(cluster: Cluster) -> None:
     """The body is cancelled when the lock is lost and before another client gets it. LeaseLost contains the reason."""
     holder = min(cluster.others(cluster.leader()))
@@ -226,6 +235,7 @@ def test_lease_counts_from_the_request(cluster):
     assert not held.is_held
 
 
+@pytest.mark.slow
 def test_paused_holder_gets_error_on_exit(cluster: Cluster) -> None:
     """The process was blocked, so its timers could not cancel the body. The error is raised at the end of the body."""
     holder = min(cluster.others(cluster.leader()))
@@ -236,6 +246,7 @@ def test_paused_holder_gets_error_on_exit(cluster: Cluster) -> None:
         working.result()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("why", ["cancelled", "raised"])
 def test_exception_or_cancellation_releases_lock(cluster: Cluster, why: str) -> None:
     """The exception or cancellation continues unchanged."""
@@ -258,6 +269,7 @@ def test_exception_or_cancellation_releases_lock(cluster: Cluster, why: str) -> 
     assert room(cluster) == (0, 0)
 
 
+@pytest.mark.slow
 def test_stale_fencing_token_is_refused(cluster: Cluster) -> None:
     """A paused process believes that it still has the lock. The token lets the systems to which it writes detect this."""
     holder = min(cluster.others(cluster.leader()))
@@ -271,6 +283,7 @@ def test_stale_fencing_token_is_refused(cluster: Cluster) -> None:
         late.check()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leaders", [0, 1, 2])
 def test_change_of_the_leader_never_shortens_a_lease(leaders: int) -> None:
     """Each election extends the lease by its duration, and by up to a second that was not in the log."""
@@ -291,7 +304,7 @@ def test_change_of_the_leader_never_shortens_a_lease(leaders: int) -> None:
         assert killed + TTL_S - SLACK_S <= began <= killed + TTL_S + lost_s + SLACK_S
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_one_command_renews_all_leases(cluster: Cluster) -> None:
     locks = cluster.attach(Locks())
 
@@ -314,6 +327,7 @@ def test_one_command_renews_all_leases(cluster: Cluster) -> None:
     assert len(cluster.values(1)) == before, "who holds nothing says nothing"
 
 
+@pytest.mark.slow
 def test_short_lease_beside_a_long_one_is_kept(cluster: Cluster) -> None:
     locks = cluster.attach(Locks())
 
@@ -330,6 +344,7 @@ def test_short_lease_beside_a_long_one_is_kept(cluster: Cluster) -> None:
 # -- elections
 
 
+@pytest.mark.slow
 def test_election_is_observed(cluster: Cluster) -> None:
     seen: list[tuple[str | None, float]] = []
     watching = cluster.attach(Locks()).election("x")
@@ -379,6 +394,7 @@ def in_queue(cluster: Cluster, ask: Callable[[Queue[str]], Awaitable[Any]]) -> A
     return cluster.call(lambda _: ask(jobs))
 
 
+@pytest.mark.slow
 def test_job_of_dead_worker_is_redelivered(queues: Cluster) -> None:
     dies = min(queues.others(queues.leader()))
     in_queue(queues, lambda jobs: jobs.put("mail"))
@@ -394,6 +410,7 @@ def test_job_of_dead_worker_is_redelivered(queues: Cluster) -> None:
     assert 0.5 * TTL_S <= queues.now - killed <= TTL_S + SLACK_S
 
 
+@pytest.mark.slow
 def test_job_completes_on_block_exit(queues: Cluster) -> None:
     """After an error another worker gets the job. A job that the body completed explicitly stays completed."""
     jobs = worker(queues)
@@ -420,6 +437,7 @@ def test_job_completes_on_block_exit(queues: Cluster) -> None:
     assert queues.call(work) == [("good", 1), ("bad", 1), ("bad", 2), ("by hand", 1)]
 
 
+@pytest.mark.slow
 def test_late_completion_raises(queues: Cluster) -> None:
     late = min(queues.others(queues.leader()))
     in_queue(queues, lambda jobs: jobs.put("mail"))
@@ -435,6 +453,7 @@ def test_late_completion_raises(queues: Cluster) -> None:
     assert in_queue(queues, lambda jobs: jobs.count()) == Jobs(0, 0)
 
 
+@pytest.mark.slow
 def test_worker_waits_through_a_failure(queues: Cluster) -> None:
     """The worker loses its place in the queue and takes a new one."""
     waits = min(queues.others(queues.leader()))
@@ -449,6 +468,7 @@ def test_worker_waits_through_a_failure(queues: Cluster) -> None:
 # -- barriers
 
 
+@pytest.mark.slow
 def test_barrier_waits_for_all_parties() -> None:
     with Cluster(3, machine=Barriers) as cluster:
         cluster.start().leader()
@@ -466,6 +486,7 @@ def test_barrier_waits_for_all_parties() -> None:
         assert cluster.machine(1).objects["Barriers"].gates == {}
 
 
+@pytest.mark.slow
 def test_more_leases_than_fit_into_one_entry_are_renewed():
     with Cluster(1, machine=Locks, settings=Settings(segment_bytes=64 << 10, entry_max_bytes=64)) as cluster:
         cluster.start().leader()
@@ -479,6 +500,7 @@ def test_more_leases_than_fit_into_one_entry_are_renewed():
         assert sum(each.is_held for each in held) == 150
 
 
+@pytest.mark.slow
 def test_long_leases_are_not_renewed_with_short_ones(cluster):
     locks = cluster.attach(Locks())
     cluster.call(lambda _: asyncio.gather(*(locks.lock(str(n), ttl_s=1_000).acquire() for n in range(20))))
@@ -489,6 +511,7 @@ def test_long_leases_are_not_renewed_with_short_ones(cluster):
     assert renewed.count(1) <= 1
 
 
+@pytest.mark.slow
 def test_jobs_and_holders_are_read_in_pages(monkeypatch):
     monkeypatch.setattr(pages, "PAGE_MAX", 2)
     with Cluster(1, machine=lambda: Objects([Locks(), Queue(str)])) as cluster:

@@ -7,7 +7,6 @@ from contextlib import asynccontextmanager, suppress
 
 import pytest
 
-from tests.machinery.levels import by_level
 from tests.machinery.simulated.clients import client_elsewhere
 from totora import ConfigurationError, InvalidRequest, RaftError, Unavailable
 from totora.classes.objects import Objects
@@ -16,6 +15,8 @@ from totora.classes.store.containers import pages
 from totora.objects import Dict
 from totora.sim import Cluster
 from totora.sim.world import World
+
+pytestmark = pytest.mark.slow
 
 FRESH_S = 1.2
 """The age of a mirror whose cluster answers."""
@@ -242,7 +243,7 @@ def test_unused_mirror_stops():
     play(scenario)
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=2)))
+@pytest.mark.parametrize("seed", range(2))
 def test_mirror_has_every_write_that_is_older_than_its_age(seed):
     acknowledged, checked = {}, []
 

@@ -10,6 +10,8 @@ from totora.classes.objects import Objects
 from totora.objects import Dict, Locks, Once
 from totora.sim import Cluster
 
+pytestmark = pytest.mark.slow
+
 MIDNIGHT = datetime(2030, 1, 7, tzinfo=UTC)
 """A Monday."""
 

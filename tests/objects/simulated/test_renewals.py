@@ -12,6 +12,8 @@ from totora.machines import Objects
 from totora.objects import Locks, Queue
 from totora.sim import Cluster
 
+pytestmark = pytest.mark.slow
+
 Bookings = release()
 
 

@@ -14,6 +14,8 @@ from totora.raft.core import versions
 from totora.sim import Cluster
 from totora.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 TTL_S = 1
 
 

@@ -36,6 +36,7 @@ def refusal(**settings: Any) -> str:
 # -- settings --------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", TIMES)
 @pytest.mark.parametrize("value", [0, -1, -0.1, math.nan, math.inf, 2 * SECONDS_MAX, "1", True])
 def test_durations_must_be_positive(name: str, value: Any) -> None:
@@ -44,6 +45,7 @@ def test_durations_must_be_positive(name: str, value: Any) -> None:
     assert why.endswith(f", not {value!r}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SIZES)
 @pytest.mark.parametrize("value", ["1", True, 65_536.0, math.nan])
 def test_sizes_must_be_integers(name: str, value: Any) -> None:
@@ -59,6 +61,7 @@ def test_only_optional_settings_accept_none(name: str) -> None:
     assert Settings(snapshot_bytes=None, snapshot_s=None, marked_migration_timeout_s=None) == Settings()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "why"),
     [

@@ -15,8 +15,8 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
 from tests.machinery.answering import answering, responds_with
 from tests.machinery.clients import at_least, begin_with, client_of, link
-from tests.machinery.levels import by_level
 from tests.machinery.nodes import QUICK, running
+from tests.machinery.sizes import sized
 from tests.raft.links.udp import cluster as udp
 from tests.raft.wire.samples import framed
 from totora import (
@@ -33,6 +33,8 @@ from totora.raft.client import connection, progress
 from totora.raft.client.client_stream import LATE, ClientEnd
 from totora.raft.core.messages import RequestVote
 from totora.raft.wire.handshake import Welcome, encode_handshake
+
+pytestmark = pytest.mark.slow
 
 # -- finding a node --------------------------------------------------------------------------------
 
@@ -164,7 +166,7 @@ def test_fails_over_from_partitioned_node() -> None:
 def test_failover_appends_exactly_once(tmp_path: Path) -> None:
     """Each node in turn is stopped and restarted under load. Then the acknowledged entries are compared with every log."""
     nodes = free_addresses(3)
-    rounds = by_level(quick=3, ci=18)
+    rounds = sized(small=3, large=18)
 
     async def scenario() -> None:
         async with running(nodes, tmp_path) as started, AsyncExitStack() as later, client_of(nodes) as client:

@@ -37,6 +37,7 @@ from totora.raft.wire.handshake import Refusal, Welcome, decode_hello, encode_ha
 # -- what is certain -------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_unsent_request_is_unavailable() -> None:
     """No node runs. The error contains the reason for each node, arrives in time, and means that the request had no effect."""
     nodes = free_addresses(2)
@@ -181,6 +182,7 @@ def test_permanent_refusal_by_all_nodes_is_an_error(code: str) -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("code", ["full", "address"])
 def test_temporary_refusal_is_retried(code: str) -> None:
     nodes = free_addresses(1)
@@ -295,6 +297,7 @@ async def waiting_for(calls: list[Any]) -> AsyncGenerator[None]:
         await asyncio.wait(tasks)
 
 
+@pytest.mark.slow
 def test_pending_reads_are_bounded() -> None:
     nodes = free_addresses(1)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from totora.config import Settings
 from totora.errors import ProtocolError
 from totora.raft.core import effects as fx
@@ -90,7 +90,7 @@ def test_5_2_refusing_a_vote_does_not_restart_the_election_timer() -> None:
 
 def test_5_2_election_timeouts_are_random_within_their_bounds() -> None:
     """The first deadlines of many servers are between the two settings and are spread over the whole range."""
-    seeds = range(by_level(quick=250, ci=1_000))
+    seeds = range(sized(small=250, large=1_000))
     deadlines = sorted(Cluster(seed=seed, absent=(2, 3)).nodes[1].deadline() for seed in seeds)
     low, high = SETTINGS.election_min_ns, SETTINGS.election_max_ns
     assert low <= deadlines[0] < low + 20 * MS
@@ -478,7 +478,7 @@ def test_partial_partition() -> None:
     Without pre-vote, and without refusing votes while a leader is active, servers 1 and 2 depose each other forever
     (Cloudflare, 2020).
     """
-    for seed in range(by_level(quick=2, ci=10)):
+    for seed in range(sized(small=2, large=10)):
         c = Cluster(seed=seed)
         c.elect(1)
         c.cut = {(1, 2), (2, 1)}

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 import msgspec
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from totora.config import Settings
 from totora.raft.core import effects as fx
 from totora.raft.core import events as ev
@@ -545,7 +545,7 @@ def test_6_candidate_needs_both_majorities() -> None:
 
 def test_6_new_leader_completes_change() -> None:
     """The leader crashes in each step. The next leader completes the change, or the change never took effect."""
-    for step in range(1, 30, by_level(quick=3, ci=1)):
+    for step in range(1, 30, sized(small=3, large=1)):
         c = elected_cluster(size=4, joiners=1)
         ask(c, [wanted(5)], [4])
         for _ in range(step):

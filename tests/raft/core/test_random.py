@@ -14,24 +14,25 @@ from pathlib import Path
 
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
+from tests.machinery.sizes import sized
 from tests.raft.core.runs import Run, digest
 from totora.raft.core import log, progress, replication, summary
 
 STEPS = 300
-BLOCK = by_level(quick=5, ci=25)
-SEEDS = range(by_level(quick=5, ci=200))
+BLOCK = sized(small=5, large=25)
+FIRST_SEEDS = marked(range(0, 200, 25), slow_from=1, release_from=2)
 ROOT = Path(__file__).parents[3]
 
 
-@pytest.mark.parametrize("seed", SEEDS[::BLOCK])
+@pytest.mark.parametrize("seed", FIRST_SEEDS)
 def test_all_properties_hold_in_random_runs(seed: int) -> None:
     """The limits have their default values."""
     for each in range(seed, seed + BLOCK):
         Run(each).go(STEPS)
 
 
-@pytest.mark.parametrize("seed", SEEDS[::BLOCK])
+@pytest.mark.parametrize("seed", FIRST_SEEDS)
 def test_all_properties_hold_in_random_runs_within_narrow_limits(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -50,12 +51,13 @@ def test_all_properties_hold_in_random_runs_within_narrow_limits(
 
 def test_same_seed_gives_the_same_effects() -> None:
     """The test compares every effect and the bytes of every batch of two runs in this process."""
-    for seed in range(by_level(quick=2, ci=5)):
+    for seed in range(sized(small=2, large=5)):
         assert digest(seed) == digest(seed)
     assert digest(1) != digest(2)
 
 
-@pytest.mark.ci
+@pytest.mark.required
+@pytest.mark.slow
 def test_same_seed_gives_the_same_effects_under_another_hash_seed() -> None:
     """The runs are in other processes, in which sets and dictionaries of strings have other orders."""
     for seed, hash_seed in (3, "1"), (3, "4711"), (8, "0"):

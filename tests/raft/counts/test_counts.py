@@ -15,6 +15,8 @@ from totora.sim.env.disk import MemoryFile
 from totora.sim.env.network import _End
 from totora.sim.world import Host, World
 
+pytestmark = pytest.mark.slow
+
 COMMITS: Final = 2_048
 LARGE_BYTES: Final = 60_000
 

@@ -8,6 +8,8 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
+import pytest
+
 from support.counts import Profiler
 from support.source import SOURCE, source_path
 from tests.machinery.simulated.clients import client_elsewhere
@@ -15,6 +17,8 @@ from totora.raft.client.commit_polls import POLL_NS
 from totora.raft.wire import codec
 from totora.raft.wire.client import AwaitCommit, CommitReached
 from totora.sim.world import Host, World
+
+pytestmark = pytest.mark.slow
 
 R = TypeVar("R")
 

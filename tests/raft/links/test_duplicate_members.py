@@ -45,6 +45,7 @@ async def node_1() -> AsyncGenerator[tuple[Node[str], Links]]:
         yield node, links
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", ROLES)
 @pytest.mark.parametrize("second", ROLES)
 def test_duplicate_member_is_refused_while_first_is_connected(first: StreamRole, second: StreamRole) -> None:

@@ -20,6 +20,8 @@ from totora import Client, Node, Replicated, command
 from totora.errors import ConfigurationError
 from totora.schema.entry_types import EntryTypes
 
+pytestmark = pytest.mark.slow
+
 FINGERPRINT: Final = b"of the cluster"
 
 

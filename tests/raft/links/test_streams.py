@@ -42,6 +42,7 @@ def test_oversized_queue_is_not_joined() -> None:
     assert owner.wire.writes == []
 
 
+@pytest.mark.slow
 def test_stalled_receiver_is_disconnected() -> None:
     """This also applies if each turn of the event loop sends only a little."""
     owner = End()
@@ -53,6 +54,7 @@ def test_stalled_receiver_is_disconnected() -> None:
     assert owner.wire.aborted
 
 
+@pytest.mark.slow
 def test_active_receiver_has_no_total_limit() -> None:
     owner = End()
     large = bytes(8 << 20)

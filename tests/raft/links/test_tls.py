@@ -31,9 +31,9 @@ from totora.raft.system import network
 from totora.raft.wire.handshake import encode_handshake
 from totora.types import NodeId
 
-LOOPS: Final = pytest.mark.parametrize(
-    "uvloop", [False, pytest.param(True, marks=pytest.mark.ci)], ids=["asyncio", "uvloop"]
-)
+pytestmark = pytest.mark.slow
+
+LOOPS: Final = pytest.mark.parametrize("uvloop", [False, True], ids=["asyncio", "uvloop"])
 
 
 @pytest.fixture

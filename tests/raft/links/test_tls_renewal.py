@@ -63,6 +63,7 @@ def test_new_connections_use_the_renewed_certificate(
     assert events(caplog) == ["certificate_not_renewed"]
 
 
+@pytest.mark.slow
 def test_cluster_survives_certificate_renewal(tmp_path: Path) -> None:
     """The authority is replaced, too, so only the new files are valid. No node is restarted."""
     old, new = Authority(tmp_path / "old"), Authority(tmp_path / "new")
@@ -86,6 +87,7 @@ def test_cluster_survives_certificate_renewal(tmp_path: Path) -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_default_contexts_of_the_standard_library_work(tmp_path: Path) -> None:
     """These contexts check host names. The expected name of a node is `node-<id>`, whatever its address is."""
     authority = Authority(tmp_path / "authority")
@@ -133,6 +135,7 @@ def test_certificate_that_is_about_to_expire_is_logged(
     assert caplog.messages == (expected if warned else [])
 
 
+@pytest.mark.slow
 def test_certificate_error_includes_hint(tmp_path: Path) -> None:
     authority = Authority(tmp_path / "authority")
     expired = authority.ca.issue_cert("node-2", not_after=now() - DAY)

@@ -18,6 +18,7 @@ from totora.raft.wire.handshake import Welcome, hash_of_list
 SETTINGS = replace(QUICK, request_timeout_s=HANG_S)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("others", ["continue", "restart"])
 def test_node_rejoins_while_its_old_address_is_silent(tmp_path, others):
     settings = replace(SETTINGS, handshake_timeout_s=1)
@@ -46,6 +47,7 @@ def test_node_rejoins_while_its_old_address_is_silent(tmp_path, others):
         run(scenario(stack))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("transport", ["tcp", "udp"])
 def test_node_joins_a_leader_that_once_had_another_address(tmp_path, transport):
     options = {"entry_type": str, "settings": replace(SETTINGS, transport=transport)}
@@ -83,6 +85,7 @@ def test_restart_replaces_streams_that_were_never_closed():
     run(scenario())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("id", [1, 2], ids=["voter", "learner"])
 @pytest.mark.parametrize("method", ["add", "change"])
 def test_new_address_keeps_the_role(id, method):

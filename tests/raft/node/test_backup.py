@@ -23,6 +23,8 @@ from totora.raft.core.batch import Batch
 from totora.raft.system.disk import RealDisk
 from totora.sim.workloads.key_value import Append, Command, Get, KeyValue, Put
 
+pytestmark = pytest.mark.slow
+
 
 def left_in(folder: Path) -> list[Path]:
     return list(folder.glob("backup*"))

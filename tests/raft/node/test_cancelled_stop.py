@@ -53,6 +53,7 @@ async def leave_a_task_group(serve, ready):
     await leave_a_task(lambda: cancel_a_scope(serve, asyncio.Event()), ready)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "new_loop", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"]
 )
@@ -112,6 +113,7 @@ def test_stuck_stop_lets_the_program_end(end, monkeypatch):
     assert stops[0].cancelled()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", ["drain", "save"])
 @pytest.mark.parametrize(("is_cancelled", "duration_s"), [(False, 12), (True, 6)])
 def test_only_a_cancellation_of_the_stop_itself_shortens_it(step, is_cancelled, duration_s, monkeypatch):

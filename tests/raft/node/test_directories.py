@@ -26,6 +26,8 @@ from totora.objects import Dict
 from totora.raft.core import log
 from totora.raft.node import directory_watch
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = replace(QUICK, segment_bytes=16 << 10, request_timeout_s=HANG_S, handshake_timeout_s=HANG_S)
 
 

@@ -53,11 +53,13 @@ async def all_start(nodes: Sequence[Node[str]]) -> None:
     await asyncio.gather(*(node.stop() for node in nodes))
 
 
+@pytest.mark.slow
 def test_bootstrap_over_tls(tmp_path: Path) -> None:
     authority, nodes = Authority(tmp_path / "authority"), free_addresses(3)
     run(all_start([discovering_node(id, nodes, tmp_path, tls=authority.of_node(id)) for id in nodes]))
 
 
+@pytest.mark.slow
 def test_wrong_certificate_prevents_bootstrap(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """Neither node accepts the other, and both report the reason."""
     authority, nodes = Authority(tmp_path / "authority"), free_addresses(2)
@@ -85,6 +87,7 @@ def test_wrong_certificate_prevents_bootstrap(tmp_path: Path, caplog: pytest.Log
     run(scenario())
 
 
+@pytest.mark.slow
 def test_unknown_clients_do_not_disturb_discovery(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """This covers silent connections, too many connections, random data, and an address that never answers.
 
@@ -140,6 +143,7 @@ def test_unknown_clients_do_not_disturb_discovery(tmp_path: Path, monkeypatch: p
     run(scenario())
 
 
+@pytest.mark.slow
 def test_stop_during_discovery_releases_resources(tmp_path: Path) -> None:
     nodes = free_addresses(2)
 
@@ -167,6 +171,7 @@ def test_stop_during_discovery_releases_resources(tmp_path: Path) -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_system_resolver_is_used(tmp_path: Path) -> None:
     """`localhost` can have two addresses. One of them belongs to this node, and the other one refuses connections."""
     (address,) = free_addresses(1).values()

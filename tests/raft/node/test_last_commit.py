@@ -5,11 +5,15 @@ from __future__ import annotations
 import random
 from pathlib import Path
 
+import pytest
+
 from support.ports import free_addresses
 from support.waiting import run
 from totora import Node
 from totora.offline.frozen import frozen
 from totora.raft.system.disk import RealDisk
+
+pytestmark = pytest.mark.slow
 
 
 def test_last_commit_is_recorded(tmp_path: Path) -> None:

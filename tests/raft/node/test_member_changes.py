@@ -25,7 +25,7 @@ async def running(addresses, folder, transport):
         yield nodes
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize("transport", ["tcp", "udp"])
 @pytest.mark.parametrize("former_owners", [(2, 1, 3), (2, 3, 1)], ids=["pair", "cycle"])
 def test_members_store_exchanged_addresses(former_owners, transport, tmp_path):

@@ -28,6 +28,8 @@ from totora.raft.core.messages import Propose, ProposeRejected
 from totora.raft.wire.client import ReadRanges
 from totora.raft.wire.handshake import Welcome
 
+pytestmark = pytest.mark.slow
+
 LOOPS: Final = pytest.mark.parametrize("uvloop", [False, True], ids=["asyncio", "uvloop"])
 SECOND_NS: Final = 1_000_000_000
 

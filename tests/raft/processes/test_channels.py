@@ -55,6 +55,7 @@ def entries(response: Response[str]) -> Sequence[Entry[str]]:
     return response.value
 
 
+@pytest.mark.slow
 def test_appends_are_readable_on_all_nodes(pairs: dict[int, Pair]) -> None:
     """Any node accepts any request. A successful response is Ok and contains the entries with their indexes."""
     last = 0
@@ -80,6 +81,7 @@ def test_appends_are_readable_on_all_nodes(pairs: dict[int, Pair]) -> None:
     assert logs[0][0].index >= 2, "the first entry is a no-op"
 
 
+@pytest.mark.slow
 def test_responses_come_in_the_order_of_the_requests(pairs: dict[int, Pair]) -> None:
     """The requests are a hundred appends without a pause, with a failing request between them, and a read that
     returns all entries.
@@ -99,6 +101,7 @@ def test_responses_come_in_the_order_of_the_requests(pairs: dict[int, Pair]) -> 
     assert indexes == sorted(set(indexes)), "one sender's appends stand in sending order"
 
 
+@pytest.mark.slow
 def test_conditional_append_requires_last_entry(pairs: dict[int, Pair]) -> None:
     """The condition (0, 0) is true while there is no user entry. Afterwards only the last returned entry is accepted."""
     requests, responses = pairs[3]
@@ -113,6 +116,7 @@ def test_conditional_append_requires_last_entry(pairs: dict[int, Pair]) -> None:
     assert (late.error.last_index, late.error.last_term) == (second.index, second.term)
 
 
+@pytest.mark.slow
 def test_shared_channel_appends_exactly_once(pairs: dict[int, Pair]) -> None:
     """Eight threads send requests over the channels of three nodes. One thread per channel reads the responses."""
     each = 50

@@ -14,6 +14,8 @@ from support.ports import free_addresses
 from support.waiting import run
 from totora import Node
 
+pytestmark = pytest.mark.slow
+
 SERVICE: Final = """
 import os, sys
 from concurrent.futures import ProcessPoolExecutor
@@ -203,7 +205,6 @@ with Service(jobs, locks, records).testing():
 """
 
 
-@pytest.mark.ci
 def test_only_the_parent_ends_its_jobs_and_locks() -> None:
     """The child of a `Service` has a client of its own, so its commands would reach the cluster."""
     words = [sys.executable, "-W", "ignore", "-c", HOLDERS]

@@ -5,6 +5,8 @@ import pytest
 from tests.facade.channels.pairs import script
 from tests.machinery.marks import needs_linux
 
+pytestmark = pytest.mark.slow
+
 PROGRAM = """
 import ctypes, logging, mmap, os, signal, sys, time
 from support.ports import free_addresses

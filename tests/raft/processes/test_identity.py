@@ -78,6 +78,7 @@ def test_directory_of_another_entry_type_is_refused(tmp_path: Path) -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_membership_comes_from_the_log_and_not_from_another_list(tmp_path: Path) -> None:
     """The cluster had three nodes. A node with a list of one does not become a cluster of one."""
     nodes = free_addresses(3)
@@ -93,6 +94,7 @@ def test_membership_comes_from_the_log_and_not_from_another_list(tmp_path: Path)
     run(scenario())
 
 
+@pytest.mark.slow
 def test_addresses_may_change(tmp_path: Path) -> None:
     """All nodes get new addresses and keep their ids and directories."""
 
@@ -114,6 +116,7 @@ def known(node: Node[str], count: int) -> bool:
     return len(stores) == count and raft.commit_index == raft.log.last_index
 
 
+@pytest.mark.slow
 def test_second_node_with_the_same_id_is_refused_and_not_counted(tmp_path: Path) -> None:
     """Another process has the id of node 3 but its own directory and address. The cluster refuses it and continues to work."""
     nodes = free_addresses(4)
@@ -135,6 +138,7 @@ def test_second_node_with_the_same_id_is_refused_and_not_counted(tmp_path: Path)
     run(scenario())
 
 
+@pytest.mark.slow
 def test_wiped_node_that_returns_is_refused_and_not_counted(tmp_path: Path) -> None:
     """Node 3 loses its directory.
 
@@ -162,6 +166,7 @@ def test_wiped_node_that_returns_is_refused_and_not_counted(tmp_path: Path) -> N
     run(scenario())
 
 
+@pytest.mark.slow
 def test_node_of_another_cluster_at_a_known_address_is_refused(tmp_path: Path) -> None:
     """There are two clusters of three. Node 3 of the second one moves to the address of node 3 of the first one."""
     first, second = free_addresses(6), {}

@@ -6,12 +6,16 @@ import asyncio
 import random
 from pathlib import Path
 
+import pytest
+
 from support.ports import free_addresses
 from support.waiting import run
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from tests.raft.processes.appends import Appends
 from tests.raft.processes.cluster import Cluster
 from totora import Client
+
+pytestmark = pytest.mark.slow
 
 
 def test_sigkill_loses_and_duplicates_nothing(tmp_path: Path) -> None:
@@ -21,7 +25,7 @@ def test_sigkill_loses_and_duplicates_nothing(tmp_path: Path) -> None:
 
     At the end the test reads the logs from disk.
     """
-    kills = by_level(quick=2, ci=10)
+    kills = sized(small=2, large=10)
     rng = random.SystemRandom()
 
     async def scenario() -> None:

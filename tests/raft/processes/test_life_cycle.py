@@ -56,6 +56,7 @@ def test_address_in_use_releases_resources(tmp_path: Path) -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bind", "advice"),
     [
@@ -97,6 +98,7 @@ def test_invalid_bind_address_is_rejected(bind: Any) -> None:
         alone(bind=bind)
 
 
+@pytest.mark.slow
 def test_bound_address_may_differ_from_the_advertised_one(tmp_path: Path) -> None:
     """With port forwarding, peers connect to the address in `nodes`, and the node listens on another one."""
     nodes = free_addresses(4)
@@ -160,6 +162,7 @@ def is_here(host: str) -> bool:
     return True
 
 
+@pytest.mark.slow
 def test_host_names_as_addresses(tmp_path: Path) -> None:
     """A node listens on every address to which its name resolves on this machine."""
     nodes = {id: ("localhost", port) for id, (_, port) in free_addresses(3).items()}
@@ -375,6 +378,7 @@ def test_log_of_a_stopped_node_can_be_read_immediately(tmp_path: Path) -> None:
     assert [entry.value for entry in read_log(tmp_path)] == ["entry"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("turns", range(8))
 def test_cancelled_start_releases_resources(turns: int, tmp_path: Path) -> None:
     """The start is cancelled at any turn of the event loop. Then the lock of the directory and the address are free."""

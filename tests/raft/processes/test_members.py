@@ -18,8 +18,9 @@ from tests.raft.processes.appends import Appends
 from tests.raft.processes.cluster import Cluster
 from totora import Client
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.ci  # tests/cli/test_members.py replaces members of real processes at each level.
+
 def test_members_are_replaced_while_others_are_killed(tmp_path: Path) -> None:
     """The test replaces the three members one by one with new processes.
 

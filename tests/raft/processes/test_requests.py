@@ -35,6 +35,8 @@ from totora import (
 from totora.facade.log_api import LogApi
 from totora.raft.core.batch import HEADER_BYTES
 
+pytestmark = pytest.mark.slow
+
 ENTRY_MAX: Final = QUICK.entry_max_bytes
 """The maximum size of an entry. Batches have the same limit here, so a request above the limit needs two entries."""
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from totora import Leased
 from totora.config import Settings
 from totora.errors import OutcomeUnknown, RaftError, SessionExpired, StorageError, TransferFailed
@@ -66,6 +66,7 @@ def test_restart_all() -> None:
         assert all(cluster.values(id) == values for id in cluster.ids)
 
 
+@pytest.mark.slow
 def test_duplicate_append() -> None:
     """Every datagram comes twice, and they overtake each other: no old one removes what a later one brought."""
     settings = Settings(segment_bytes=64 << 10, transport="udp")
@@ -85,7 +86,7 @@ def test_duplicate_append() -> None:
 
 def test_follower_commit_bound() -> None:
     """A leader that was cut off has a tail of its own when it hears how much is committed: nothing of the tail is."""
-    follower_commit_bound(range(by_level(quick=3, ci=10)))
+    follower_commit_bound(range(sized(small=3, large=10)))
 
 
 def follower_commit_bound(seeds: Iterable[int]) -> None:
@@ -179,6 +180,7 @@ def test_midlog_corruption() -> None:
         assert refused
 
 
+@pytest.mark.slow
 def test_partial_partition() -> None:
     """Two nodes cannot reach each other, both reach the third: a leader emerges and stays, and everyone is served."""
     for cut in ((1, 2), (1, 3), (2, 3)):
@@ -186,7 +188,7 @@ def test_partial_partition() -> None:
             cluster.start().leader()
             cluster.cut(*cut).advance(10)
             settled = partial(has_terms, cluster, terms_of(cluster))
-            cluster.always(settled, "terms do not rise any more", during=by_level(quick=15, ci=60))
+            cluster.always(settled, "terms do not rise any more", during=sized(small=15, large=60))
             (between,) = cluster.others(*cut)
             for id in cluster.ids:
                 if cluster.status(id).leader is not None:
@@ -259,6 +261,7 @@ def test_retry_across_leaders() -> None:
         assert cluster.values(other).count("once") == cluster.values(other).count("next") == 1
 
 
+@pytest.mark.slow
 def test_retry_across_leaders_and_a_snapshot() -> None:
     """The answer never comes, and by the time it asks again what it appended is in a snapshot alone, on all others."""
     settings = Settings(segment_bytes=4 << 10, snapshot_bytes=4 << 10)
@@ -283,6 +286,7 @@ def test_retry_across_leaders_and_a_snapshot() -> None:
         assert all(original.index < cluster.status(id).first_index for id in cluster.ids)
 
 
+@pytest.mark.slow
 def test_retry_across_leaders_after_the_session_is_forgotten() -> None:
     """The answer never comes, and nobody remembers after an hour: it is unknown then, and not appended again."""
     settings = Settings(
@@ -306,7 +310,7 @@ def test_retry_across_leaders_after_the_session_is_forgotten() -> None:
 
 def test_snapshot_install_crash() -> None:
     """The power goes at each operation of the disk in turn while a snapshot is fetched and installed: nothing is lost."""
-    snapshot_install_crash(by_level(quick=(14, 20), ci=range(0, 30, 2)))
+    snapshot_install_crash(sized(small=(14, 20), large=range(0, 30, 2)))
 
 
 def snapshot_install_crash(operations: Iterable[int]) -> None:
@@ -400,6 +404,7 @@ def test_lease_under_pause() -> None:
             reading.proceed(0.1)
 
 
+@pytest.mark.slow
 def test_lease_under_pause_with_clock_drift() -> None:
     """The leader's clock is a tenth too slow, those of its voters a tenth too fast. It loses its links, and they elect another
     as soon as they may; it is asked all the time."""
@@ -411,6 +416,7 @@ def test_lease_under_pause_with_clock_drift() -> None:
             reading.proceed(0.3)
 
 
+@pytest.mark.slow
 def test_lease_under_pause_with_restarted_voters() -> None:
     """They granted a lease, lose power, and know nothing of it: they wait before they elect another."""
     for seed in range(4):
@@ -423,6 +429,7 @@ def test_lease_under_pause_with_restarted_voters() -> None:
             reading.proceed(0.3)
 
 
+@pytest.mark.slow
 def test_lease_under_pause_with_delayed_timeout_now() -> None:
     """A transfer fails, for its target hears nothing. The leader has its lease again when the target gets the order after all:
     it may stand, and who has granted the lease since does not vote for it."""

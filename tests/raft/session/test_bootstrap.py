@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 import pytest
 from msgspec.structs import replace
 
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from totora.errors import ConfigurationError
 from totora.raft.core.configuration import Member
 from totora.raft.session.bootstrap import ADDRESSES_MAX, Begin, Bootstrap, Join, Promise, Step, Wait
@@ -19,9 +19,9 @@ from totora.types import Address
 
 EXPECT: Final = 3
 IDS: Final = range(EXPECT)
-CRASHES: Final = by_level(quick=1, ci=2)
+CRASHES: Final = sized(small=1, large=2)
 WIPES: Final = 1
-WALKS: Final = by_level(quick=100, ci=1_000)
+WALKS: Final = sized(small=100, large=1_000)
 STEPS: Final = 300
 
 

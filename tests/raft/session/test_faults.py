@@ -10,7 +10,7 @@ from typing import Literal
 
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
 from tests.raft.session.cluster import MS, Client, Cluster, Envelope, TrackedRequest
 from totora.config import Settings
 from totora.errors import LogMismatch, NotAppended, SessionExpired
@@ -292,7 +292,7 @@ class Chaos:
 
 
 @pytest.mark.parametrize("transport", ["tcp", "udp"])
-@pytest.mark.parametrize("seed", range(by_level(quick=5, ci=35)))
+@pytest.mark.parametrize("seed", marked(range(35), slow_from=5, release_from=9))
 def test_every_request_has_one_correct_outcome(seed: int, transport: Literal["tcp", "udp"]) -> None:
     """The faults are lost, duplicated, delayed and reordered messages, slow disks, broken links, partitions,
     crashes and timeouts.
@@ -301,7 +301,7 @@ def test_every_request_has_one_correct_outcome(seed: int, transport: Literal["tc
 
 
 @pytest.mark.parametrize("transport", ["tcp", "udp"])
-@pytest.mark.parametrize("seed", range(by_level(quick=5, ci=35)))
+@pytest.mark.parametrize("seed", marked(range(35), slow_from=5, release_from=10))
 def test_forgotten_sessions_never_append_twice(
     seed: int, transport: Literal["tcp", "udp"], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -14,7 +14,7 @@ from tests.sqlite.shop import Ledger
 from totora import Client
 from totora.types import format_address
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 
 def start(*words):

@@ -6,7 +6,7 @@ import random
 from collections.abc import Callable
 from typing import Final
 
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from tests.raft.storage.crashing import CRASHES, Crash, crashes_before, end
 from tests.raft.storage.model import Model, batch, check_integrity, check_summary, contents, open_log
 from totora.raft.core.effects import HardState, Persist
@@ -85,7 +85,7 @@ def crash_before(number: int, crash: Crash, seed: int = 0) -> bool:
         return False
     rng = random.Random(seed)
     end(disk, crash, rng)
-    if number // len(CRASHES) % by_level(quick=4, ci=1) == 0:
+    if number // len(CRASHES) % sized(small=4, large=1) == 0:
         check_integrity(disk)
     log, recovered = open_log(disk, 2, SEGMENT_BYTES)
     found = contents(log, recovered)

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
 from tests.raft.storage.directory import (
     Opened,
     WatchedDisk,
@@ -60,7 +60,7 @@ def any_bit(rng: random.Random, files: dict[str, bytes]) -> tuple[str, int, int]
             return name, offset, rng.randrange(8)
 
 
-@pytest.mark.parametrize("part", range(by_level(quick=4, ci=20)))
+@pytest.mark.parametrize("part", marked(range(20), slow_from=4))
 def test_flip_after_clean_close_is_harmless_or_detected(part: int) -> None:
     """The mark of a clean shutdown proves that all data before it is on stable storage.
 
@@ -94,7 +94,7 @@ def crashed_directory() -> tuple[dict[str, bytes], Model, list[Model]]:
     return files_of(disk), model, stages
 
 
-@pytest.mark.parametrize("part", range(by_level(quick=4, ci=20)))
+@pytest.mark.parametrize("part", marked(range(20), slow_from=4))
 def test_flip_after_crash_is_detected_except_in_last_group(part: int) -> None:
     """Damage in the last group of writes looks like a torn tail, because no record proves yet that the group was synced.
 

@@ -12,7 +12,8 @@ from typing import Final
 
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
+from tests.machinery.sizes import sized
 from tests.raft.storage.compacted import (
     Compacted,
     Past,
@@ -575,7 +576,7 @@ def test_missing_segment_after_snapshot_is_detected(at: int) -> None:
     assert name in refused(copy)
 
 
-@pytest.mark.parametrize("part", range(by_level(quick=4, ci=10)))
+@pytest.mark.parametrize("part", marked(range(10), slow_from=4))
 def test_bit_flip_is_harmless_or_detected(part: int) -> None:
     """After a clean shutdown the node returns all data that it keeps, or an error names the file."""
     sample = past()
@@ -703,7 +704,7 @@ def test_concurrent_reads_are_consistent() -> None:
     try:
         for reader in readers:
             reader.start()
-        for n in range(by_level(quick=60, ci=120)):
+        for n in range(sized(small=60, large=120)):
             sample.write(*[600] * 10)
             sample.snapshot(sample.history.last_index)
             sample.node.log.compact(sample.history.last_index - 5)

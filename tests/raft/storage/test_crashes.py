@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
 from tests.raft.storage.model import batch, open_log
 from tests.raft.storage.power_failures import live_through_power_failures
 from totora.errors import StorageError
@@ -15,7 +15,7 @@ from totora.raft.core.effects import Persist
 from totora.sim.env.disk import MemoryDisk
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=40, ci=200)))
+@pytest.mark.parametrize("seed", marked(range(200), slow_from=40, release_from=65))
 def test_acknowledged_writes_survive_power_loss(seed: int) -> None:
     """The same disk is restarted many times."""
     live_through_power_failures(seed)

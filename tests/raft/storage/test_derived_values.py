@@ -12,7 +12,7 @@ from contextlib import suppress
 import msgspec
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
 from tests.raft.storage.compacted import base_of, check_log, take
 from tests.raft.storage.crashing import CRASHES, crashes_before, end
 from tests.raft.storage.directory import segments_of
@@ -200,7 +200,7 @@ def up_to(batches, index):
     return [each for each in batches if each.last_index <= index]
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=60, ci=300)))
+@pytest.mark.parametrize("seed", marked(range(300), slow_from=60, release_from=120))
 def test_derived_values_equal_recomputation(seed, monkeypatch):
     monkeypatch.setattr(summary, "SESSIONS_MAX", 3)
     monkeypatch.setattr(summary, "RUNS_MAX", 2)

@@ -13,7 +13,7 @@ from typing import Final
 
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from tests.raft.storage.directory import (
     SEGMENT_BYTES,
     WatchedDisk,
@@ -204,7 +204,7 @@ def test_requested_space_is_sufficient() -> None:
     Opening the identity does not know the size of segments. After its request, the log may request more space.
     """
     met: set[str] = set()
-    for capacity in range(0, 110_000, by_level(quick=900, ci=300)):
+    for capacity in range(0, 110_000, sized(small=900, large=300)):
         run = FailingRun(WatchedDisk())
         run.disk.capacity_bytes = capacity
         run.run()

@@ -8,7 +8,8 @@ from typing import Final, Literal
 
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
+from tests.machinery.sizes import sized
 from tests.raft.storage.directory import (
     SEGMENT_BYTES,
     WatchedDisk,
@@ -63,7 +64,7 @@ def start_until_it_fails(disk: MemoryDisk, number: int, seed: int = 1) -> bool:
 
 def test_lost_unsynced_writes() -> None:
     """All data after the last sync is lost or torn. A rename is lost if its directory was not synced."""
-    for seed in range(by_level(quick=60, ci=200)):
+    for seed in range(sized(small=60, large=200)):
         rng = random.Random(seed)
         disk = MemoryDisk()
         opened = open_node(disk)
@@ -148,7 +149,7 @@ def torn_directory(seed: int) -> tuple[WatchedDisk, list[Model]]:
     return disk, writer.possible
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=12, ci=80)))
+@pytest.mark.parametrize("seed", marked(range(80), slow_from=12, release_from=20))
 def test_repeated_power_loss_during_repair(seed: int) -> None:
     """The power fails at every change of the start that repairs the log, one after the other on one disk.
 

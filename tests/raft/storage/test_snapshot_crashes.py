@@ -12,7 +12,8 @@ from typing import Final
 
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
+from tests.machinery.sizes import sized
 from tests.raft.storage.compacted import Compacted, base_of, bytes_of, take
 from tests.raft.storage.crashing import CRASHES, Crash, Crashed, crashes_before, end
 from tests.raft.storage.directory import WatchedDisk
@@ -165,7 +166,7 @@ def crash_before(number: int, crash: Crash, seed: int = 0) -> bool:
         return False
     rng = random.Random(seed)
     end(disk, crash, rng)
-    if number // len(CRASHES) % by_level(quick=4, ci=1) == 0:
+    if number // len(CRASHES) % sized(small=4, large=1) == 0:
         files = SnapshotFiles(disk)
         files.inspect()
         check_integrity(disk, files.newest(lambda damage: None))
@@ -184,16 +185,19 @@ def crash_before(number: int, crash: Crash, seed: int = 0) -> bool:
     return True
 
 
-@pytest.mark.parametrize("crash", by_level(quick=("lost", "torn"), ci=CRASHES))
+@pytest.mark.parametrize(
+    "crash",
+    [pytest.param(each, marks=() if each in ("lost", "torn") else pytest.mark.slow) for each in CRASHES],
+)
 def test_crash_at_any_operation_of_a_snapshot_loses_nothing(crash: Crash) -> None:
-    """At the quick level, each operation is tested with one kind of crash only."""
+    """At small sizes, each operation is tested with one kind of crash only."""
     number = CRASHES.index(crash)
     while crash_before(number, crash, seed=number):
-        number += by_level(quick=len(CRASHES), ci=1)
+        number += sized(small=len(CRASHES), large=1)
     assert number > 200, "the story is long enough to be worth telling"
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=12, ci=50)))
+@pytest.mark.parametrize("seed", marked(range(50), slow_from=12))
 def test_repeated_crashes_during_install_on_open(seed: int) -> None:
     """The log must restart after a snapshot. The power fails at every change of this start, one after the other on one disk."""
     rng = random.Random(seed)
@@ -237,7 +241,7 @@ def test_repeated_crashes_during_install_on_open(seed: int) -> None:
     script.open()
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=30, ci=100)))
+@pytest.mark.parametrize("seed", marked(range(100), slow_from=30))
 def test_acknowledged_writes_survive_power_loss_with_snapshots(seed: int) -> None:
     """The same disk is restarted many times. The operations are random, and the power fails before any of them."""
     live_through_power_failures(seed)
@@ -341,7 +345,7 @@ def each_failure(code: int, kinds: tuple[str, ...], *, for_good: bool) -> list[S
     number = 0
     while (error := run_with_failure(code, kinds, number, for_good=for_good)) is not None:
         failures.append(error)
-        number += by_level(quick=5, ci=1)
+        number += sized(small=5, large=1)
     return failures
 
 

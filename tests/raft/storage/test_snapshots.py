@@ -10,7 +10,7 @@ from hashlib import blake2b
 
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from tests.raft.storage.compacted import PARTS, bytes_of, fold, receive, take
 from tests.raft.storage.directory import WatchedDisk, disk_of, files_of
 from tests.raft.storage.model import CONFIGURATION, batch
@@ -410,7 +410,7 @@ def test_bit_flip_in_file_is_detected() -> None:
     The error contains the position, and no file is removed.
     """
     for offset in range(len(DATA)):
-        for bit in range(0, 8, by_level(quick=3, ci=1)):
+        for bit in range(0, 8, sized(small=3, large=1)):
             disk = flipped(offset, bit)
             try:
                 files = opened(disk)

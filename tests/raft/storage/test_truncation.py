@@ -14,7 +14,7 @@ from itertools import chain
 
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from tests.raft.storage.directory import (
     WatchedDisk,
     Writer,
@@ -98,7 +98,7 @@ def test_truncation_to_any_index(index: int) -> None:
 
 def test_repeated_truncations() -> None:
     """The indexes rise and fall within the remaining log, with and without writes in between."""
-    for seed in range(by_level(quick=15, ci=60)):
+    for seed in range(sized(small=15, large=60)):
         rng = random.Random(seed)
         disk = WatchedDisk()
         writer = written(disk, 12)
@@ -440,7 +440,7 @@ def test_concurrent_readers_see_old_or_new_log() -> None:
     try:
         for reader in readers:
             reader.start()
-        for term in range(2, by_level(quick=150, ci=600)):
+        for term in range(2, sized(small=150, large=600)):
             writer.write(*[100] * 10, truncate_after=20, term=term)
     finally:
         ended.set()

@@ -53,7 +53,7 @@ class Hanging(Transactional):
         return len(self.rows)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_expired_command_is_reported_until_it_uses_the_state(monkeypatch):
     monkeypatch.setattr("totora.state.supervision.supervisor.LINGERING_NS", 1)
     hanging, settings = Hanging(), Settings(request_timeout_s=HANG_S, command_timeout_s=1)
@@ -76,6 +76,7 @@ def test_expired_command_is_reported_until_it_uses_the_state(monkeypatch):
         hanging._go.set()
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_child_of_any_thread_has_no_handler_of_totora():
     def fork_and_terminate():

@@ -85,6 +85,7 @@ async def connected(dialler: Dialler, address: Address) -> Any:
     return found[0]
 
 
+@pytest.mark.slow
 @LOOPS
 def test_silent_address_does_not_block_the_next(uvloop: bool, names: Names) -> None:
     with silent() as dead, listening() as alive:
@@ -155,6 +156,7 @@ if eager := getattr(asyncio, "eager_task_factory", None):  # This exists from Py
     FACTORIES.append(eager)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("factory", FACTORIES)
 def test_nodes_connect_with_any_task_factory(factory: Any, tmp_path: Path) -> None:
     async def scenario() -> None:

@@ -52,6 +52,7 @@ def listed(*hosts):
     return {id: (hosts[id - 1], port) for id, (_, port) in free_addresses(len(hosts)).items()}
 
 
+@pytest.mark.slow
 @needs_ipv6
 @pytest.mark.parametrize("settings", [QUICK, UDP], ids=["tcp", "udp"])
 @pytest.mark.parametrize(
@@ -104,6 +105,7 @@ def test_udp_without_a_common_family_names_the_remedy(names, host, caplog):
     run(scenario())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("known", [{}, {"db.test": SLOW}], ids=["failed", "slow"])
 def test_client_blames_dns(names, known):
     names.update(known)
@@ -154,6 +156,7 @@ STEPS = ("unreachable", "in time", "refused", "certificate")
 """Words of the error for each outcome of an attempt, from the earliest step to the last."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("outcomes", list(permutations(STEPS, 2)), ids=" and ".join)
 def test_attempt_that_got_furthest_is_reported(names, outcomes, tmp_path, monkeypatch):
     hosts = {"127.0.0.2": outcomes[0], "127.0.0.3": outcomes[1]}

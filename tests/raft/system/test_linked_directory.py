@@ -8,6 +8,7 @@ from tests.sqlite.words import Words
 from totora import ConfigurationError, Node
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["link", "link/new/data"])
 def test_node_outlives_the_link_to_its_directory(tmp_path, path):
     (tmp_path / "volume").mkdir()

@@ -38,6 +38,7 @@ def logged() -> Iterator[tuple[str, set[str]]]:
                     pass
 
 
+@pytest.mark.slow
 def test_every_event_has_a_sentence_with_its_fields() -> None:
     found = list(logged())
     assert len(found) > 20
@@ -83,6 +84,7 @@ with Node(1, {1: ("127.0.0.1", int(sys.argv[1]))}, entry_type=str) as node:
 """
 
 
+@pytest.mark.slow
 def test_basic_logging_shows_messages() -> None:
     words = [sys.executable, "-c", PROGRAM, str(free_addresses(1)[1][1])]
     printed = subprocess.run(words, capture_output=True, text=True, check=True).stderr
@@ -105,6 +107,7 @@ def test_joining_node_logs_how_to_add_it(caplog: pytest.LogCaptureFixture) -> No
     )
 
 
+@pytest.mark.slow
 def test_each_record_of_a_node_has_its_address() -> None:
     with Cluster(2) as cluster:
         cluster.start().leader()

@@ -10,6 +10,8 @@ import pytest
 from support.waiting import HANG_S
 from totora.raft.system.native_threads import new_signal
 
+pytestmark = pytest.mark.slow
+
 
 def test_waiting_main_thread_handles_a_signal_that_another_thread_received():
     """The system chooses any thread for a signal to a suspended process, and `totora run` suspends before it stops."""
@@ -66,7 +68,6 @@ atexit.register(exiting.put, None)
 """
 
 
-@pytest.mark.ci
 def test_exit_waits_for_a_thread_that_ends_under_gevent():
     words = [sys.executable, "-c", ENDS_DURING_THE_EXIT]
     ended = subprocess.run(words, capture_output=True, text=True, timeout=HANG_S, check=False)

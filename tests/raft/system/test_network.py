@@ -59,6 +59,7 @@ async def ended(handler: Handler) -> None:
     await eventually("it ends", lambda: "lost" in handler.events)
 
 
+@pytest.mark.slow
 @LOOPS
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
 @pytest.mark.parametrize("tls", [False, True], ids=["plaintext", "tls"])
@@ -116,6 +117,7 @@ def test_connect_failure_is_reported_once(uvloop: bool) -> None:
     run_on(uvloop, scenario())
 
 
+@pytest.mark.slow
 @LOOPS
 @pytest.mark.parametrize("tls", [False, True], ids=["plaintext", "tls"])
 def test_connect_timeout_leaves_no_connection(
@@ -205,6 +207,7 @@ def test_handler_error_closes_only_its_stream(uvloop: bool, caplog: pytest.LogCa
     assert events(caplog).count("stream_failed") == 1
 
 
+@pytest.mark.slow
 @LOOPS
 @pytest.mark.parametrize("kind", ["listen", "datagrams"])
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
@@ -302,6 +305,7 @@ def test_bind_fails_on_used_port(uvloop: bool) -> None:
     run_on(uvloop, scenario())
 
 
+@pytest.mark.slow
 @LOOPS
 @pytest.mark.parametrize("turns", range(6))
 def test_connection_during_listener_close_is_closed(turns: int, uvloop: bool) -> None:

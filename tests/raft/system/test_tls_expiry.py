@@ -30,6 +30,7 @@ def warned(caplog):
     return [each["fields"]["names"] for each in records if each.get("event") == "certificate_expires"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("old", [*ROLES, None])
 def test_each_certificate_is_watched_until_it_is_renewed(old, tmp_path, caplog, monkeypatch):
     """The connections of the peers and the client stay open, with the old certificates."""
@@ -80,6 +81,7 @@ def days_left(node):
     return round((metric.samples[0].value - time.time()) / 86_400)
 
 
+@pytest.mark.slow
 def test_files_that_would_prevent_the_next_start_are_a_fault(tmp_path, monkeypatch):
     monkeypatch.setattr(expiry, "CHECK_EVERY_S", 0.01)
     files = Files(tmp_path)
@@ -105,6 +107,7 @@ def warnings_about(context, caplog):
     return warned(caplog)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("old", "expected"), [("etcd", ["etcd"]), ("ca", ["the CA ca"]), (None, [])])
 def test_context_of_the_user_is_watched(old, expected, tmp_path, caplog):
     assert warnings_about(Files(tmp_path, old).own_context("etcd"), caplog) == expected
@@ -136,6 +139,7 @@ def test_dates_are_read_in_both_formats(days):
         read_certificate(data[:at] + b"\xff" + data[at + 1 :])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [errno.EMFILE, errno.EACCES, errno.EIO])
 @pytest.mark.parametrize("step", ["open", "stat", "load_cert_chain", "load_verify_locations"])
 def test_failed_reload_is_tried_again(step, number, tmp_path, monkeypatch, caplog):

@@ -62,6 +62,7 @@ def test_directory_is_rejected(name: str, files: list[Path], tmp_path: Path) -> 
     assert refusal(files) == f"tls: the {name} {tmp_path} cannot be read: Is a directory: give a PEM file"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", POSITIONS)
 @pytest.mark.parametrize(
     "garbage",
@@ -75,6 +76,7 @@ def test_invalid_file_is_reported(name: str, garbage: bytes, files: list[Path]) 
     assert refusal(files) == f"tls: the {name} {file} holds none that can be used: give a PEM file"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", POSITIONS)
 @pytest.mark.parametrize(
     ("indent", "end", "encoding", "cause"),

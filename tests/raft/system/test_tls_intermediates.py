@@ -95,6 +95,7 @@ def admitted(context, folder):
     return {name for name, each in LEAVES.items() if not refusal(context, each.write(folder / "other.pem"))}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("issuer", "authorities", "expected"),
     [
@@ -120,12 +121,14 @@ def test_intermediate_counts_without_a_root_or_as_the_own_issuer(issuer, authori
         assert admitted(context, tmp_path) == set(expected.split())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["own", "under-old"])
 def test_file_still_completes_the_chain_of_a_peer(name, tmp_path):
     for context in tls_contexts(*files(tmp_path, "own", "own old under-old")):
         assert refusal(context, LEAVES[name].write(tmp_path / "other.pem", has_chain=False)) is None
 
 
+@pytest.mark.slow
 def test_renewed_file_is_judged_again(tmp_path):
     server, _ = tls_contexts(*files(tmp_path, "own", "own foreign"))
     assert admitted(server, tmp_path) == {"own", "foreign"}
@@ -135,12 +138,14 @@ def test_renewed_file_is_judged_again(tmp_path):
     assert "intermediate CA" in str(tls_failure("node 2", error))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("authorities", "expected"), [("own", {"own"}), ("own old", {"old", "under-old"})])
 def test_issuer_of_a_port_is_not_that_of_its_clients(authorities, expected, tmp_path):
     """The certificate of such a port may come from a public CA."""
     assert admitted(tls_server_context(*files(tmp_path, "own", authorities)), tmp_path) == expected
 
 
+@pytest.mark.slow
 def test_contexts_for_etcd_trust_each_intermediate(tmp_path):
     server, _ = host_contexts(*files(tmp_path, "old", "old foreign"))
     assert admitted(server, tmp_path) == {"old", "under-old", "foreign"}

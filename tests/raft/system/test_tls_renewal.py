@@ -11,6 +11,8 @@ from totora.cli.etcd.flags import Flags
 from totora.cli.etcd.security import peer_contexts
 from totora.raft.system import tls
 
+pytestmark = pytest.mark.slow
+
 FLAWS = {
     "other name": ({"name": "node-2"}, "not for node-1"),
     "other CA": ({"issuer": "other"}, "one authority"),

@@ -13,12 +13,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from tests.raft.wire.samples import any_value
 from totora.errors import ConfigurationError, InvalidRequest
 from totora.raft.wire.entries import EntryCodec
 
-EXAMPLES: Final = by_level(quick=50, ci=100)
+EXAMPLES: Final = sized(small=50, large=100)
 
 
 class Set(msgspec.Struct, tag=True):
@@ -73,6 +73,7 @@ def codec_of(entry_type: Any) -> EntryCodec[Any]:
 # -- there and back --------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @given(st.text(st.characters(codec="utf-8")))
 @settings(max_examples=EXAMPLES, deadline=None)
 def test_text_is_plain_utf8(text: str) -> None:
@@ -81,6 +82,7 @@ def test_text_is_plain_utf8(text: str) -> None:
     assert codec.decode(codec.encode(text)) == text
 
 
+@pytest.mark.slow
 @given(st.binary())
 @settings(max_examples=EXAMPLES, deadline=None)
 def test_bytes_are_unchanged(data: bytes) -> None:
@@ -89,6 +91,7 @@ def test_bytes_are_unchanged(data: bytes) -> None:
     assert codec.decode(memoryview(data)) == data
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("entry_type", "entry"),
     [
@@ -140,6 +143,7 @@ def negative() -> Positive:
     return entry
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("entry_type", "entry"),
     [
@@ -231,7 +235,7 @@ def test_fuzz_payloads() -> None:
         for kind in (str, bytes, int, set[Any], dict[Any, Any], list[Point], Command, Positive, ANYTHING)
     ]
     decoded = 0
-    for _ in range(by_level(quick=1_000, ci=5_000)):
+    for _ in range(sized(small=1_000, large=5_000)):
         for payload in (
             rng.randbytes(rng.randrange(40)),
             msgspec.msgpack.encode(any_value(rng)),

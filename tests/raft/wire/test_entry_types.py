@@ -146,6 +146,7 @@ def test_untyped_client_is_accepted() -> None:
     assert isinstance(check_hello(hello, node(1, types(TAKE)), None), Welcome)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["x" * 300, "\u4e2d" * 300, "a\nb\x1b[31m"])
 @pytest.mark.parametrize("count", [1, COMMANDS_NAMED_MAX, COMMANDS_NAMED_MAX + 1])
 def test_any_program_fits_in_handshake(name: str, count: int) -> None:

@@ -57,6 +57,7 @@ VALUES = [
 VALUES += [date(2030, 1, 2), datetime(2030, 1, 2, tzinfo=UTC), timedelta(seconds=1), ("list", ())]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [Plain, Plain.Nested, Frozen, KeyError])
 def test_values_keep_their_types(kind):
     for one in VALUES:

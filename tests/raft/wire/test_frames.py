@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from tests.raft.wire.samples import HANDSHAKES, SAMPLES, any_value, bits_flipped, framed, receive
 from totora.config import BATCH_BYTES_MAX
 from totora.errors import ProtocolError
@@ -23,7 +23,7 @@ from totora.raft.wire.codec import WireMessage
 from totora.raft.wire.frames import FRAME_BYTES_MAX, HANDSHAKE_BYTES_MAX, FrameReader, frame
 from totora.raft.wire.handshake import decode_answer, decode_hello, encode_handshake
 
-FRAMES: Final = by_level(quick=2_000, ci=5_000)
+FRAMES: Final = sized(small=2_000, large=5_000)
 PREFIX: Final = struct.Struct("<III")
 
 
@@ -72,6 +72,7 @@ def test_limit_can_rise_within_one_chunk() -> None:
     assert arrived == [(b"hello", 0), (b"message", 4_096)]
 
 
+@pytest.mark.slow
 def test_largest_message_fits_into_a_frame() -> None:
     """A batch at its limit, with room for another: what an answer to a range may hold."""
     body = join_payloads([bytes(BATCH_BYTES_MAX - 128)])
@@ -84,6 +85,7 @@ def test_largest_message_fits_into_a_frame() -> None:
 # -- lengths that lie ------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", [HANDSHAKE_BYTES_MAX, FRAME_BYTES_MAX])
 @pytest.mark.parametrize("length", [0xFFFF_FFFF, 0x8000_0000, FRAME_BYTES_MAX + 1])
 @pytest.mark.parametrize("header_length", [0, 1, 0xFFFF_FFFF])
@@ -184,6 +186,7 @@ def test_fuzz_bytes() -> None:
         assert decodes_or_is_refused(rng.randbytes(rng.randrange(200))) == []
 
 
+@pytest.mark.slow
 def test_fuzz_frames() -> None:
     """Sound lengths and checksums around random bytes: they get as far as the decoder."""
     rng = random.Random(2)
@@ -193,6 +196,7 @@ def test_fuzz_frames() -> None:
         greets_or_is_refused(header)
 
 
+@pytest.mark.slow
 def test_fuzz_values() -> None:
     """Sound MessagePack with a tag that is known, in which anything may stand anywhere."""
     rng = random.Random(3)
@@ -206,6 +210,7 @@ def test_fuzz_values() -> None:
     assert arrived > FRAMES // 1_000, "some of it is sound: else this test tries nothing"
 
 
+@pytest.mark.slow
 def test_fuzz_bit_flips_with_valid_checksum() -> None:
     """Valid messages with some bits flipped, but for the checksum of the header, which fits."""
     rng = random.Random(4)
@@ -220,6 +225,7 @@ def test_fuzz_bit_flips_with_valid_checksum() -> None:
     assert arrived > FRAMES // 10, "a flipped bit in a number is another number"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sample", SAMPLES, ids=lambda sample: type(sample).__name__)
 def test_frame_with_a_flipped_bit_is_never_delivered(sample: WireMessage) -> None:
     """Every single bit of a frame: it is refused, or the reader waits for more than will come."""
@@ -228,6 +234,7 @@ def test_frame_with_a_flipped_bit_is_never_delivered(sample: WireMessage) -> Non
         assert decodes_or_is_refused(bits_flipped(data, [bit])) == []
 
 
+@pytest.mark.slow
 def test_frames_with_flipped_bits_are_never_delivered() -> None:
     """Some bits anywhere, several frames: at most those before the first flipped bit arrive."""
     rng = random.Random(5)

@@ -16,7 +16,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from totora.errors import EntryTooLarge, InvalidRequest, RaftError
 from totora.raft.wire.entries import EntryCodec
 from totora.schema.depth import DEPTH_MAX
@@ -110,6 +110,7 @@ def edge_values():
     yield from (["x" * (SMALL_BYTES_MAX - less)] for less in range(2, 7))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("entry_type", TYPES, ids=str)
 def test_bytes_copies_warnings_and_refusals_are_those_of_the_walk(entry_type):
     warnings = []
@@ -127,7 +128,7 @@ def test_bytes_copies_warnings_and_refusals_are_those_of_the_walk(entry_type):
         return payload, codec.read_back(payload)
 
     rng = random.Random(str(entry_type))
-    values = [random_value(rng, rng.sample(LEAVES, 2)) for _ in range(by_level(quick=100, ci=3_000))]
+    values = [random_value(rng, rng.sample(LEAVES, 2)) for _ in range(sized(small=100, large=3_000))]
     for value in (*edge_values(), *values):
         assert outcome(codec.encode, value) == outcome(codec._encode_any, value)
         assert outcome(codec.encode_with_copy, value) == outcome(walk_with_copy, value)

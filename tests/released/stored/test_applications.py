@@ -23,7 +23,7 @@ from totora.cli.support.built_in import is_default_database
 from totora.sqlite import SqlDatabase
 from totora.types import format_address
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 DIRECTORIES = "stopped", "killed", "restored"
 

@@ -18,6 +18,8 @@ from tests.released.release import CONTENT, data
 from tests.released.stock import Objects
 from totora import Node, Settings
 
+pytestmark = pytest.mark.slow
+
 
 @asynccontextmanager
 async def members(folder: Path, name: str, **options: Sequence[Any]) -> AsyncGenerator[list[Node[Any]]]:
@@ -86,7 +88,7 @@ def test_replicated_objects_have_their_state(release: str, tmp_path: Path) -> No
     run(scenario())
 
 
-@pytest.mark.parametrize("name", ["killed", pytest.param("rotated", marks=pytest.mark.ci)])
+@pytest.mark.parametrize("name", ["killed", "rotated"])
 def test_single_node_log_is_intact(name: str, release: str, tmp_path: Path) -> None:
     """The log has several segments. Its node was killed under load."""
     data(tmp_path, release, name)
@@ -101,7 +103,6 @@ def test_single_node_log_is_intact(name: str, release: str, tmp_path: Path) -> N
     run(scenario())
 
 
-@pytest.mark.ci
 def test_every_directory_is_verified(release: str, tmp_path: Path) -> None:
     data(tmp_path, release, "objects-1", "killed", "rotated")
     for name in ("objects-1", "killed", "rotated"):
@@ -109,7 +110,6 @@ def test_every_directory_is_verified(release: str, tmp_path: Path) -> None:
         assert ended.code == 0, ended
 
 
-@pytest.mark.ci
 def test_backup_is_restored(release: str, tmp_path: Path) -> None:
     data(tmp_path, release, "backup")
     addresses = free_addresses(1)

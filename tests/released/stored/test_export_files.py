@@ -5,7 +5,7 @@ import pytest
 from tests.released.exports import Export
 from tests.released.release import since
 
-pytestmark = [pytest.mark.ci, pytest.mark.parametrize("release", since("3341ce1"))]
+pytestmark = [pytest.mark.slow, pytest.mark.parametrize("release", since("3341ce1"))]
 
 
 def test_file_matches_its_cluster_and_an_edit_causes_no_conflict(release, released, tmp_path):

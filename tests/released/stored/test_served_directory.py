@@ -8,6 +8,8 @@ from tests.cli.shell import totora
 from tests.released.release import HERE, data
 from tests.released.servers import EVERY_KEY, SERVING, Servers, b64
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("release", SERVING)
 def test_served_directory_is_intact(release, tmp_path):

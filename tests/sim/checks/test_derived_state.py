@@ -21,6 +21,7 @@ from totora.sim.workloads import kv as kv_workload
 
 # A run that ends at a violation leaves coroutines that are never awaited.
 pytestmark = [
+    pytest.mark.slow,
     pytest.mark.filterwarnings("ignore:coroutine .* was never awaited:RuntimeWarning"),
     pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
 ]
@@ -100,7 +101,6 @@ def test_late_timer(monkeypatch):
     assert simulation(workload="log").run().broken == "Deadline"
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_operator_actions(workload):
     made = simulation("snapshot", "restore", "recover", "move", workload=workload)

@@ -93,6 +93,7 @@ class Temporary(Replicated):
         self.stock = {} if self.stock else defaultdict(lambda: 5, {sku: count})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("machine", "why"),
     [
@@ -117,6 +118,7 @@ def test_state_that_a_restart_would_lose_is_reported(machine: Callable[[], Repli
         cluster.close()
 
 
+@pytest.mark.slow
 def test_restarted_node_keeps_shared_objects():
     with Cluster(3, machine=Indexed) as cluster:
         stock = cluster.start().attach(Indexed())
@@ -199,6 +201,7 @@ class Undeclared(Renamed):
     __totora_changes__ = Replicated.__totora_changes__
 
 
+@pytest.mark.slow
 def test_nodes_are_upgraded_one_by_one_to_a_program_with_other_names() -> None:
     """Each node was stopped for longer than the log is kept, so it starts with the snapshot of another one."""
     newer = [False]
@@ -224,6 +227,7 @@ def test_nodes_are_upgraded_one_by_one_to_a_program_with_other_names() -> None:
         assert "diverged" not in {event for _, _, event, _ in cluster.world.log}
 
 
+@pytest.mark.slow
 def test_undeclared_rename_prevents_start() -> None:
     newer = [False]
     with Cluster(3, seed=1, machine=lambda: Undeclared() if newer[0] else Stock(), settings=SMALL) as cluster:

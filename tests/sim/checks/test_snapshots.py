@@ -25,6 +25,8 @@ from tests.machinery.snapshot_machines import (
 from totora.machines import Buckets
 from totora.sim import Cluster, Divergence
 
+pytestmark = pytest.mark.slow
+
 CHANGED = r"later commands change a snapshot.* at .*\.items.*use `yield`"
 KEPT = r"restore\(\) keeps a part of the former state at \.items.*replace"
 

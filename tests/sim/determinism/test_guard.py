@@ -105,6 +105,7 @@ HIDDEN: dict[str, tuple[str, Callable[[], object]]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("what", FOUND)
 def test_clock_and_random_calls_are_detected(what: str) -> None:
     with pytest.raises(NondeterminismError) as raised:
@@ -227,6 +228,7 @@ def test_late_module_attribute_is_detected() -> None:
 # -- in a simulation
 
 
+@pytest.mark.slow
 def test_caught_violation_still_ends_run() -> None:
     """A node treats an exception of a state machine as an error of the command.
 
@@ -251,6 +253,7 @@ def test_caught_violation_still_ends_run() -> None:
     assert "last events:" in raised.value.__notes__[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("what", ["time.time_ns", "random.random", "uuid.uuid4"])
 def test_guard_is_active_in_every_simulation(what: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Seeded bug: the runtime reads a clock or random number without its ports."""
@@ -288,6 +291,7 @@ def test_script_may_read_clock_between_calls() -> None:
             cluster.call(lambda node: node.index_range(100, 200))
 
 
+@pytest.mark.slow
 def test_unused_guard_has_no_overhead(monkeypatch: pytest.MonkeyPatch) -> None:
     """A complete simulation of nodes never calls the guard, and a second start of the guard does not search the modules again."""
     asked: list[str] = []

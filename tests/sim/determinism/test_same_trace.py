@@ -13,9 +13,11 @@ from typing import Any
 
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from totora.sim.simulation import WORKLOADS, Plan, Simulation, scheduled
 from totora.trace.records import Record, dump_record
+
+pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[3]
 SCRIPT = "import sys; from tests.sim.determinism.test_same_trace import digest; print(digest(*sys.argv[1:]))"
@@ -30,7 +32,7 @@ def digest(transport: str, workload: str, seed: str) -> str:
         seen.update(dump_record(what) + b"\n")
 
     chosen: dict[str, Any] = {"transport": transport, "workload": workload}
-    plan = Plan(seed=int(seed), seconds=by_level(quick=4, ci=8), size=3, **chosen)
+    plan = Plan(seed=int(seed), seconds=sized(small=4, large=8), size=3, **chosen)
     report = Simulation(plan, record=record).run()
     assert report.violation is None
     seen.update(repr(report).encode())
@@ -43,13 +45,12 @@ def digest(transport: str, workload: str, seed: str) -> str:
         pytest.param(
             workload,
             transport,
-            marks=() if transport == quick and workload in ("log", "kv") else pytest.mark.ci,
+            marks=() if transport == usual else pytest.mark.release,
         )
-        for workload, quick in zip(WORKLOADS, cycle(("udp", "tcp")), strict=False)
+        for workload, usual in zip(WORKLOADS, cycle(("udp", "tcp")), strict=False)
         for transport in ("tcp", "udp")
     ],
 )
-@pytest.mark.sampled("transport")
 def test_trace_is_the_same_in_any_process(workload: str, transport: str) -> None:
     """In other processes, sets and dictionaries of strings have other orders."""
     hash_seed = {"tcp": "0", "udp": "4711"}[transport]
@@ -64,7 +65,7 @@ def test_trace_is_the_same_in_any_process(workload: str, transport: str) -> None
     assert ended.stdout.strip() == digest(transport, workload, "7")
 
 
-@pytest.mark.parametrize("workload", by_level(quick=["log"], ci=["log", "kv"]))
+@pytest.mark.parametrize("workload", ["log", "kv"])
 def test_different_seeds_give_different_runs(workload: str) -> None:
     assert digest("tcp", workload, "7") != digest("tcp", workload, "8")
 

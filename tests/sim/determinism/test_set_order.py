@@ -106,6 +106,7 @@ FOUND: Final = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", FOUND)
 def test_set_order_dependency_reports_line(write: Write, line: str) -> None:
     assert named(write(crew=CREW % line).Crew) == line
@@ -131,6 +132,7 @@ PASSES: Final = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", PASSES)
 def test_order_independent_use_is_allowed(write: Write, line: str) -> None:
     play(write(crew=CREW % line).Crew)
@@ -247,6 +249,7 @@ def crew(write: Write) -> Any:
     return write(**MODULES)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name",
     ["Calls", "Command", "Property", "Decorated", "Inherits", "Cached", "Dispatches", "made", "Begins"],

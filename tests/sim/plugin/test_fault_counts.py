@@ -8,7 +8,7 @@ from tests.machinery.pages import block, guide
 from tests.sim.plugin.runs import printed, run
 
 pytest_plugins = ["pytester"]
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 __all__ = ["run"]
 

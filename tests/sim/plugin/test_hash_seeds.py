@@ -11,7 +11,7 @@ from support.waiting import HANG_S
 from tests.sim.plugin.runs import HEAD, printed, run, run_pytest
 
 pytest_plugins = ["pytester"]
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 __all__ = ["run"]
 

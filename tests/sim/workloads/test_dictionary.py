@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
+from tests.machinery.sizes import sized
 from totora.classes.ready_made.dictionary import Item
 from totora.objects import Versioned
 from totora.sim.simulation import Plan, Simulation
 from totora.sim.workloads.dictionary import Call, DictWorkload, Revisions, fits
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=3)))
+
+@pytest.mark.parametrize("seed", marked(range(3), release_from=2))
 def test_dictionary_guarantees_hold_under_faults(seed: int) -> None:
     simulation = Simulation(
-        Plan(seed=seed, workload="dict", seconds=by_level(quick=20, ci=60), rate_per_s=10)
+        Plan(seed=seed, workload="dict", seconds=sized(small=20, large=60), rate_per_s=10)
     )
     report = simulation.run()
     assert report.violation is None

@@ -7,11 +7,13 @@ from typing import Final
 import msgspec
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
+from tests.machinery.sizes import sized
 from totora.sim.simulation import Plan, Report, simulate
 
 # A run that ends early leaves coroutines that are never awaited.
 pytestmark = [
+    pytest.mark.slow,
     pytest.mark.filterwarnings("ignore:coroutine .* was never awaited:RuntimeWarning"),
     pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
 ]
@@ -30,9 +32,9 @@ def played(plan: Plan, seed: int) -> Report:
     return simulate(msgspec.structs.replace(plan, seed=seed))
 
 
-@pytest.mark.parametrize("seed", by_level(quick=[1], ci=range(2)))
-@pytest.mark.parametrize("plan", [pytest.param(ALL, marks=pytest.mark.ci), CUT_OFF], ids=["all", "cut off"])
+@pytest.mark.parametrize("seed", marked(range(2), release_from=1))
+@pytest.mark.parametrize("plan", [ALL, CUT_OFF], ids=["all", "cut off"])
 def test_every_property_holds(plan: Plan, seed: int) -> None:
-    report = played(msgspec.structs.replace(plan, seconds=by_level(quick=20, ci=60)), seed)
+    report = played(msgspec.structs.replace(plan, seconds=sized(small=20, large=60)), seed)
     assert report.violation is None, f"seed {seed}, at {report.at_s} s: {report.violation}"
     assert report.operations["ok"] > 0

@@ -13,8 +13,9 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
 from tests.machinery.seeds import starting_with
+from tests.machinery.sizes import sized
 from totora.errors import RaftError
 from totora.raft.core import proposals
 from totora.raft.core.batch import Batch
@@ -31,6 +32,8 @@ from totora.trace.history.linearizability import check_history
 from totora.trace.history.operations import Operation, dump_history, load_history
 from totora.types import Entry, NodeId
 
+pytestmark = pytest.mark.slow
+
 
 def describe(report: Report) -> str:
     lines = [f"seed {report.plan.seed}, at {report.at_s} s: {report.violation}"]
@@ -46,17 +49,16 @@ def played(seed: int, **plan: Any) -> tuple[Report, list[Operation]]:
     return report, list(simulation.history)
 
 
-SEEDS: Final = by_level(quick=range(3, 4), ci=range(5))
+SEEDS: Final = sized(small=range(3, 4), large=range(5))
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", marked(range(5), release_from=2))
 def test_every_property_holds(seed: int) -> None:
     report, _ = played(seed)
     assert sum(report.injected.values()) > 0
     assert report.operations["ok"] > 0
 
 
-@pytest.mark.ci
 def test_every_property_holds_where_the_log_is_long() -> None:
     """Some segments are no longer in memory, so a restarted node reads entries from disk."""
     report, _ = played(0, seconds=120, rate_per_s=40, size=3)
@@ -91,13 +93,12 @@ def test_client_has_a_new_number_after_an_unknown_outcome() -> None:
             busy_until[operation.client] = ends
 
 
-@pytest.mark.ci
 def test_keys_are_contended_and_short_lived() -> None:
     """Several clients use the same key, and each key is used only for a short time.
 
     Therefore each part of a history can be checked quickly.
     """
-    _, history = played(3, seconds=by_level(quick=70, ci=120), rate_per_s=10, faults=())
+    _, history = played(3, seconds=sized(small=70, large=120), rate_per_s=10, faults=())
     users: dict[str, set[int]] = {}
     uses: Counter[str] = Counter(operation.key for operation in history)
     for operation in history:
@@ -156,7 +157,6 @@ LONG = Plan(seed=0, workload="kv", seconds=15, rate_per_s=40)
 HISTORY = "the history is not linearizable"
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(
     ("bug", "plan", "known_seed", "found"),
     [

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from tests.machinery.levels import by_level
 from totora.sim.simulation import Plan, simulate
 
 # A run that ends early leaves coroutines that are never awaited.
 pytestmark = [
+    pytest.mark.slow,
     pytest.mark.filterwarnings("ignore:coroutine .* was never awaited:RuntimeWarning"),
     pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
 ]
@@ -19,9 +19,9 @@ CLOCKS = ("clock", "drift", "kill", "transfer", "hold", "restore")
 @pytest.mark.parametrize(
     "plan",
     [
-        pytest.param(Plan(seed=0, workload="timers", seconds=20), id="all", marks=pytest.mark.ci),
+        pytest.param(Plan(seed=0, workload="timers", seconds=20), id="all"),
         pytest.param(
-            Plan(seed=1, workload="timers", seconds=by_level(quick=10, ci=20), faults=CLOCKS, size=3),
+            Plan(seed=1, workload="timers", seconds=20, faults=CLOCKS, size=3),
             id="clocks",
         ),
     ],

@@ -6,9 +6,11 @@ import pytest
 from sqlalchemy import StaticPool, create_engine, event, exc, text
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from tests.sqlite.connections.blocks import Sqlite3, compare_all
 from totora.sqlite.connections.client.connection import Connection
+
+pytestmark = pytest.mark.slow
 
 
 class Base(DeclarativeBase):
@@ -61,7 +63,6 @@ class Orm(Core):
         self.db.flush()
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("kind", [Sqlite3, Core, Orm])
 def test_random_blocks_have_the_effect_that_they_have_on_a_file(kind):
-    compare_all(kind, range(by_level(quick=4, ci=12)))
+    compare_all(kind, range(sized(small=4, large=12)))

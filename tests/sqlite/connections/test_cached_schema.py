@@ -9,11 +9,14 @@ from random import Random
 
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
+from tests.machinery.sizes import sized
 from tests.sqlite.connections.local.hosts import begin_request, running_host
 from totora.sim import Cluster
 from totora.sqlite import SqlDatabase
 from totora.sqlite.guards.rowids import LARGEST_ROWID
+
+pytestmark = pytest.mark.slow
 
 TYPES = "RED", "GREEN", "BLUE"
 OPTIONS = {"isolation_level": None, "detect_types": sqlite3.PARSE_DECLTYPES}
@@ -67,7 +70,7 @@ def compare(ours, plain, script):
 def compare_script(ours, plain, seed):
     random = Random(seed)
     compare(ours, plain, "; ".join([SCHEMA, *(NEW_TABLE.format(table=each, type="RED") for each in "ab")]))
-    for _ in range(by_level(quick=12, ci=25)):
+    for _ in range(sized(small=12, large=25)):
         compare(ours, plain, "BEGIN; SAVEPOINT s")
         for change in random.choices(CHANGES, k=random.choice([1, 1, 4])):
             names = {
@@ -81,8 +84,7 @@ def compare_script(ours, plain, seed):
             ours.execute(f"INSERT INTO {random.choice('ab')} (rowid) VALUES ({LARGEST_ROWID})")
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=4)))
+@pytest.mark.parametrize("seed", marked(range(4), release_from=2))
 def test_script_has_the_outcomes_that_it_has_with_sqlite3(seed, plain):
     with Cluster(1, machine=SqlDatabase) as cluster:
         database = cluster.start().settle().attach(SqlDatabase())
@@ -90,7 +92,6 @@ def test_script_has_the_outcomes_that_it_has_with_sqlite3(seed, plain):
             compare_script(ours, plain, seed)
 
 
-@pytest.mark.ci
 def test_script_has_these_outcomes_with_local_reads(plain, tmp_path):
     with running_host(tmp_path) as host, closing(host.database.connect(read="local", **OPTIONS)) as ours:
         begin_request(ours, uses_snapshots=True)
@@ -98,7 +99,6 @@ def test_script_has_these_outcomes_with_local_reads(plain, tmp_path):
         assert "SELECT * FROM a" in host.local
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("needs_snapshot", [False, True])
 def test_former_leader_uses_the_schema_that_it_has_received(needs_snapshot, plain):
     with Cluster(3, machine=SqlDatabase) as cluster:

@@ -7,13 +7,13 @@ from pathlib import Path
 import pytest
 
 from support.waiting import HANG_S
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
 from tests.sqlite.connections import filling
 
-pytestmark = [pytest.mark.ci] + [pytest.mark.lacks("mount namespaces")] * (not filling.can_mount())
+pytestmark = [pytest.mark.slow] + [pytest.mark.lacks("mount namespaces")] * (not filling.can_mount())
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=2)))
+@pytest.mark.parametrize("seed", marked(range(2), release_from=1))
 @pytest.mark.parametrize("mix", filling.MIXES)
 def test_full_disks_refuse_growth_and_stop_no_node(mix, seed, tmp_path):
     command = [*filling.UNSHARE, sys.executable, "-m", filling.__name__, tmp_path, mix, str(seed)]

@@ -11,6 +11,8 @@ from totora.sqlite import SqlDatabase
 from totora.sqlite.connections import statements
 from totora.sqlite.connections.client import functions
 
+pytestmark = pytest.mark.slow
+
 SCHEMA = """
     CREATE TABLE names (name TEXT COLLATE NOCASE PRIMARY KEY, "like");
     INSERT INTO names (name) VALUES ('Ann');

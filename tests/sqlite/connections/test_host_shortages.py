@@ -14,7 +14,7 @@ import pytest
 from support.waiting import HANG_S
 from tests.sqlite.connections.filling import UNSHARE, can_mount
 
-pytestmark = [pytest.mark.ci] + [pytest.mark.lacks("mount namespaces")] * (not can_mount())
+pytestmark = [pytest.mark.release] + [pytest.mark.lacks("mount namespaces")] * (not can_mount())
 
 HAS_EXT4 = os.access("/dev/loop-control", os.W_OK) and not os.getuid() and shutil.which("mkfs.ext4")
 LACKS = (

@@ -15,7 +15,7 @@ from tests.cli.shell import Cluster
 from totora import Client, OutcomeUnknown
 from totora.sqlite import SqlDatabase
 
-pytestmark = [pytest.mark.ci, pytest.mark.alone]
+pytestmark = [pytest.mark.slow, pytest.mark.alone]
 
 KILLS = 20
 TABLES = {

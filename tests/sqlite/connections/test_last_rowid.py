@@ -9,6 +9,8 @@ from totora.sim import Cluster
 from totora.sqlite import SqlDatabase
 from totora.sqlite.guards.rowids import INSERTS_WITH_TRIGGER, LARGEST_ROWID
 
+pytestmark = pytest.mark.slow
+
 LAST = "last_insert_rowid()"
 TABLES = {
     "plain": "CREATE TABLE Ärger (a, b)",
@@ -53,7 +55,6 @@ def outcome(db, table, rows):
         return result, rowid, db.execute("SELECT a, b FROM Ärger").fetchall()
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(("table", "level"), [*((each, "") for each in TABLES), ("plain", None)])
 def test_insert_is_equal_or_refused(table, level, database):
     for rows in CHANGING + OTHERS:

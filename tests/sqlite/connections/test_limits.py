@@ -21,7 +21,7 @@ from totora.sqlite.connections.rows import ENCODED_BYTES_MAX, RESULT_BYTES_MAX
 from totora.sqlite.running.checked import ROW_BYTES_MAX
 from totora.state.execution.large_records import RECORD_BYTES_MAX
 
-pytestmark = [pytest.mark.ci] + [pytest.mark.lacks("the limit of memory of Linux")] * (
+pytestmark = [pytest.mark.release] + [pytest.mark.lacks("the limit of memory of Linux")] * (
     sys.platform != "linux"
 )
 

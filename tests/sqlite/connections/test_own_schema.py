@@ -17,6 +17,8 @@ from totora import Client, Node, Service, command
 from totora.sqlite import SqlDatabase
 from totora.sqlite.default import service
 
+pytestmark = pytest.mark.slow
+
 ORPHANS = """
     CREATE TABLE parents (id INTEGER PRIMARY KEY, name);
     CREATE TABLE children (parent REFERENCES parents ON DELETE CASCADE);
@@ -98,7 +100,6 @@ def test_class_with_tables_still_refuses_orphans(file):
     )
 
 
-@pytest.mark.ci
 def test_orphans_pass_through_joins_comparisons_and_backups(file, tmp_path):
     nodes = free_addresses(2)
     first = {1: nodes[1]}

@@ -12,6 +12,8 @@ from tests.sqlite.connections.play import append, appending, numbers, play
 from tests.sqlite.connections.scenarios import write
 from totora.sqlite.methods.data import RecordedData
 
+pytestmark = pytest.mark.slow
+
 
 def calls_per_transaction(writers, processes):
     """Those of all nodes and clients, while each writer begins one transaction after another."""
@@ -42,7 +44,6 @@ def calls_per_transaction(writers, processes):
     return profiler.calls.total() / counted
 
 
-@pytest.mark.ci
 def test_cost_of_a_transaction_does_not_grow_with_the_queue():
     few, many = (calls_per_transaction(writers, writers // 4) for writers in (12, 100))
     print(f"calls with 12 and 100 writers: {few:.0f}, {many:.0f}")  # noqa: T201

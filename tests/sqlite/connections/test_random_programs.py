@@ -9,10 +9,13 @@ from random import Random
 
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
+from tests.machinery.sizes import sized
 from tests.sqlite.connections.local.hosts import begin_request, running_host
 from totora.sim import Cluster
 from totora.sqlite import SqlDatabase
+
+pytestmark = pytest.mark.slow
 
 SCHEMA = """
     CREATE TABLE items (id INTEGER PRIMARY KEY, name marked UNIQUE, size CHECK (size IS NOT 3));
@@ -211,7 +214,7 @@ def compare(database, read, seed, detect_types, tmp_path, monkeypatch):
         begin_request(ours, uses_snapshots=True)
         cursors = [each.executescript(SCHEMA) for each in (plain, ours)]
         done = []
-        for text, step in new_program(random, by_level(quick=100, ci=200)):
+        for text, step in new_program(random, sized(small=100, large=200)):
             done.append(text)
             expected = outcome_of(step, plain, cursors[0])
             assert outcome_of(step, ours, cursors[1]) == expected, done[-6:]
@@ -219,8 +222,8 @@ def compare(database, read, seed, detect_types, tmp_path, monkeypatch):
     assert content(database.connect()) == content(sqlite3.connect(file))
 
 
-@pytest.mark.parametrize("detect_types", by_level(quick=[3], ci=range(4)))
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=5)))
+@pytest.mark.parametrize("detect_types", range(4))
+@pytest.mark.parametrize("seed", marked(range(5), release_from=1))
 def test_program_has_the_outcomes_that_it_has_with_sqlite3(seed, detect_types, tmp_path, monkeypatch):
     with Cluster(1, machine=SqlDatabase) as cluster:
         compare(
@@ -228,9 +231,8 @@ def test_program_has_the_outcomes_that_it_has_with_sqlite3(seed, detect_types, t
         )
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize("detect_types", by_level(quick=[3], ci=range(4)))
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=5)))
+@pytest.mark.parametrize("detect_types", range(4))
+@pytest.mark.parametrize("seed", marked(range(5), release_from=1))
 def test_program_has_these_outcomes_with_local_reads(seed, detect_types, tmp_path, monkeypatch):
     with running_host(tmp_path) as host:
         compare(host.database, "local", seed, detect_types, tmp_path, monkeypatch)

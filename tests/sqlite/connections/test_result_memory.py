@@ -20,7 +20,7 @@ from totora import Node
 from totora.raft.system.files import SPARE_BYTES_MAX
 from totora.sqlite import SqlDatabase
 
-pytestmark = [pytest.mark.ci] + [pytest.mark.lacks("the /proc of Linux")] * (sys.platform != "linux")
+pytestmark = [pytest.mark.release] + [pytest.mark.lacks("the /proc of Linux")] * (sys.platform != "linux")
 
 GROWTH_BYTES_MAX = 64_000_000
 

@@ -17,6 +17,8 @@ from totora.sim.env.clock import VirtualLoop
 from totora.sqlite import SqlDatabase
 from totora.sqlite.disk import files
 
+pytestmark = pytest.mark.slow
+
 # SQLite searches its counters of AUTOINCREMENT one by one, so the table that the statements use has the first.
 SCHEMA = """
     CREATE TABLE items (id INTEGER PRIMARY KEY AUTOINCREMENT, name text UNIQUE,
@@ -97,7 +99,6 @@ def execute(database, statements, read=None):
                 db.execute(sql.format(next(NUMBERS))).fetchall()
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("module", [None, "fts5", "fts4"])
 def test_steps_do_not_grow_with_unused_tables(module, steps):
     def steps_of(statements):
@@ -123,7 +124,6 @@ def test_steps_do_not_grow_with_unused_tables(module, steps):
     assert {name: (few[name], many[name]) for name in CASES if many[name] >= few[name] + UNUSED_COUNT} == {}
 
 
-@pytest.mark.ci
 def test_calls_do_not_grow_with_unused_tables():
     def measure():
         statements = [sql for each in CASES.values() for sql in each]
@@ -137,7 +137,6 @@ def test_calls_do_not_grow_with_unused_tables():
         assert measure() < 1.01 * few
 
 
-@pytest.mark.ci
 def test_steps_of_local_reads_do_not_grow_with_unused_tables(steps, tmp_path):
     def measure():
         steps.clear()

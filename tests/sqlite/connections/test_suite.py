@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[3]
 PLUGIN = "tests.sqlite.connections.suite.plugin"
 
@@ -24,7 +26,6 @@ PARTS = {"reflection": ("Reflection", 350), "statements": ("not Reflection", 600
 """A selection, and the least number of its tests that must pass. The whole would come close to the timeout of a test."""
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("part", PARTS)
 @pytest.mark.parametrize("driver", ["totora", "totora_async"])
 @pytest.mark.parametrize("query", ["", "?read=local"], ids=["leader", "local"])

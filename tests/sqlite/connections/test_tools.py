@@ -6,7 +6,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
 from totora.raft.wire.recorded import Step
 from totora.sim import Cluster
 from totora.sqlite import SqlDatabase
@@ -14,6 +14,8 @@ from totora.sqlite.connections.client import transaction
 from totora.sqlite.db.python_functions import NO_FUNCTIONS
 from totora.sqlite.methods.repeating import FLAGS, RepeatingConnection
 from totora.state.stored.failures import UnrepeatableRecord
+
+pytestmark = pytest.mark.slow
 
 SCHEMA = """
     CREATE TABLE steps (rest NOT NULL);
@@ -64,9 +66,8 @@ def outcome(db, sql):
         return type(error), str(error)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("cluster", [3], indirect=True)
-@pytest.mark.parametrize("seed", range(by_level(quick=2, ci=6)))
+@pytest.mark.parametrize("seed", marked(range(6), release_from=2))
 def test_pragmas_and_counts_belong_to_one_connection_as_on_a_file(seed, database, tmp_path):
     """The simulated cluster also checks that its replicas stay equal."""
     choose = random.Random(seed).choice

@@ -11,7 +11,7 @@ import pytest
 from support.waiting import HANG_S
 from totora.sqlite.default import connect, service
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 COUNTER = "CREATE TABLE counter (value); INSERT INTO counter VALUES (0)"
 

@@ -428,6 +428,7 @@ def may_be(hook, body):
     return is_iterated(hook, body) or (is_query_of_object(hook) and body == "yield")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hook", HOOKS)
 def test_hook_that_certainly_would_not_run_is_refused(hook):
     # The marks take only functions.
@@ -440,7 +441,7 @@ def test_hook_that_certainly_would_not_run_is_refused(hook):
     assert found == dict.fromkeys(cases, "failed" if hook.endswith(("prepare", "forget")) else "refused")
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize("hook", HOOKS)
 def test_hook_whose_result_shows_that_it_has_not_run_fails(hook):
     cases = [(wrapper, body) for wrapper in HIDDEN for body in BODIES if not is_iterated(hook, body)]
@@ -450,12 +451,13 @@ def test_hook_whose_result_shows_that_it_has_not_run_fails(hook):
     assert found == dict.fromkeys(cases, "failed")
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize("hook", HOOKS)
 def test_hook_whose_decorator_runs_it_works(hook):
     assert {name: outcome_of(hook, form) for name, form in RUNNING.items()} == dict.fromkeys(RUNNING, "ran")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "hook", ["machine apply", "Replicated command -> None", "Replicated command of a timer"]
 )
@@ -464,12 +466,14 @@ def test_entries_of_earlier_rules_keep_their_outcome(hook, monkeypatch):
     assert outcome_of(hook, partial(HIDDEN["wraps"], generator)) == "never ran"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hook", list(filter(is_query_of_object, HOOKS)))
 def test_query_that_is_a_generator_gives_a_warning_and_its_calls_fail(hook):
     with pytest.warns(RuntimeWarning, match=r"Subject\.run is a generator"):
         assert outcome_of(hook, generator) == "failed"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("base", [Replicated, Transactional])
 def test_other_methods_may_iterate_over_a_query(base):
     def numbers(self):
@@ -514,6 +518,7 @@ def test_method_is_no_hook_if_the_other_half_is_none(present, missing, recwarn):
     assert not recwarn.list
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("base", "required"), [(Replicated, Rule.FINISHED_CALLS), (Transactional, 0)])
 def test_failure_requires_its_rules_only_if_every_node_executes_the_command(base, required):
     """Otherwise the log has the failure, so a cluster can still go back to the release before."""
@@ -529,6 +534,7 @@ def test_failure_requires_its_rules_only_if_every_node_executes_the_command(base
     World(1, size=1, machine=lambda: make(partial(HIDDEN["wraps"], generator), [])).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wrap", [lambda function: function, decorated], ids=["bare", "wraps"])
 def test_generators_of_a_machine_see_the_state_at_their_call(wrap):
     class Subject(Machine):
@@ -603,6 +609,7 @@ def test_node_whose_restore_has_not_run_serves_nothing_and_loses_nothing():
     World(1, size=1, machine=Subject).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MACHINE_HOOKS)
 def test_simulated_cluster_checks_the_machine_that_it_wraps(name):
     def play(form):
@@ -642,6 +649,7 @@ def end_of(make):
     return is_up, repr([reports, world.log])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name in STORED_HOOKS if name != "close"])  # That follows the stop.
 def test_stored_hook_that_has_not_run_stops_the_node_unless_a_caller_gets_the_error(name):
     make, _ = HOOKS[f"stored {name}"]
@@ -665,6 +673,7 @@ def test_methods_of_stored_machines_are_no_hooks_of_other_machines():
     Node(1, {1: ("127.0.0.1", 1)}, machine=machine_with(**dict.fromkeys(names, asynchronous(print))))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["apply", "query", "use_version", "close"])
 @LEAVES_COROUTINES
 def test_simulator_checks_a_stored_machine(name):
@@ -728,6 +737,7 @@ CALLBACKS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("body", BODIES)
 @pytest.mark.parametrize("method", CALLBACKS)
 def test_callback_is_refused_or_reported(method, body):
@@ -756,6 +766,7 @@ SCRIPTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("body", BODIES)
 @pytest.mark.parametrize("method", SCRIPTS)
 def test_function_of_a_script_that_does_not_run_is_no_success(method, body):

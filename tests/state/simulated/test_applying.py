@@ -70,6 +70,7 @@ def test_snapshot_arrives_within_a_batch():
         assert cluster.query(Get("other"), at=follower) == 59
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit_bytes", [100, 300])
 def test_checksum_notes_fit_into_a_batch(limit_bytes):
     settings = Settings(entry_max_bytes=25, batch_max_bytes=limit_bytes, segment_bytes=1 << 16)

@@ -13,6 +13,8 @@ from totora.offline.backup import BackupWriter
 from totora.raft.wire.client import BeginBackup
 from totora.sim.env.disk import MemoryDisk
 
+pytestmark = pytest.mark.slow
+
 
 def back_up(service, timeout_s=30, **options):
     """The index of the checkpoint in a backup of node 1."""

@@ -16,6 +16,7 @@ def write_snapshots(service, count=3):
             snapshot(service, id)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restart", [None, "stop", "kill"])
 @pytest.mark.parametrize("absence", ["stopped", "cut off"])
 def test_quarantined_and_lagging_node_can_commit(absence, restart):
@@ -33,6 +34,7 @@ def test_quarantined_and_lagging_node_can_commit(absence, restart):
         assert service.seats() == [[8, 1]] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["return", "repair", "removal"])
 def test_log_is_compacted_once_no_voter_needs_it(end):
     with Service() as service:

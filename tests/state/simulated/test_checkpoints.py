@@ -6,15 +6,16 @@ import pytest
 
 from tests.classes.upgrades.bookings import Service, release
 from tests.machinery import probe
-from tests.machinery.levels import by_level
 from totora import Baseline, ReplayMismatch, Replicated, command
 from totora.classes.objects import Objects
 from totora.sim.world import Host
 from totora.state.apply import calls
 from totora.state.replica.saving import checkpoints
 
+pytestmark = pytest.mark.slow
+
 each_command = pytest.mark.parametrize("method", ["book", "reserve"])
-each_seed = pytest.mark.parametrize("seed", range(by_level(quick=1, ci=6)))
+each_seed = pytest.mark.parametrize("seed", range(6))
 
 
 @each_seed

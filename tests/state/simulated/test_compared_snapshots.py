@@ -7,6 +7,8 @@ from tests.machinery.snapshot_machines import machine_of
 from totora import Client, ConfigurationError
 from totora.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 Machine = machine_of("list", "list")
 
 

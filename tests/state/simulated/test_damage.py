@@ -66,6 +66,7 @@ def run(machine, scenario):
     World(1, machine=machine, settings=Settings(heartbeat_s=0.3, segment_bytes=1 << 16)).run(scenario)
 
 
+@pytest.mark.slow
 def test_advice_gives_a_damaged_leader_the_rows_of_the_halted_majority():
     async def scenario(world):
         leader = await damage(world, lambda leader: leader)
@@ -83,6 +84,7 @@ def test_advice_gives_a_damaged_leader_the_rows_of_the_halted_majority():
     run(Recorded, scenario)
 
 
+@pytest.mark.slow
 def test_replay_takes_the_side_of_the_member_that_agrees_with_it():
     async def scenario(world):
         leader = await damage(world, lambda leader: leader)
@@ -133,6 +135,7 @@ def test_deployed_node_waits_for_a_slow_member():
     run(Applied, scenario)
 
 
+@pytest.mark.slow
 def test_repair_without_progress_fails_and_leaves_no_file(monkeypatch):
     monkeypatch.setattr("totora.state.replica.repairing.repair.STALL_NS", 2_000_000_000)
 
@@ -165,6 +168,7 @@ def adder(factor):
     return type("Adder", (), {"__module__": "edited_release", "edit": factor, "apply": apply, "query": query})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keeps_option", [False, True])
 def test_accepted_replay_is_stored_with_its_results(keeps_option):
     async def scenario(world):
@@ -187,6 +191,7 @@ def test_accepted_replay_is_stored_with_its_results(keeps_option):
     World(1, size=1, machine=adder(1)).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", ["space", "number"])
 def test_repair_is_refused_before_a_replaced_state_is_deleted(limit, monkeypatch):
     async def scenario(world):

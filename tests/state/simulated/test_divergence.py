@@ -7,7 +7,7 @@ import pytest
 
 from tests.classes.upgrades.bookings import Extra, Service, release
 from tests.machinery import probe
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
 from totora import RepairFailed, ReplayMismatch, Replicated, Unavailable, command, migration
 from totora.classes.objects import Objects
 from totora.objects import Dict
@@ -15,6 +15,8 @@ from totora.raft.core.configuration import Configuration, Member
 from totora.raft.core.messages import StateReport, StateView
 from totora.state.replica import catching_up
 from totora.state.replica.repairing.verdict import decide
+
+pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize(
@@ -244,7 +246,7 @@ def test_majority_always_remains():
         assert sum(verdict.kind == "outvoted" for verdict in verdicts if verdict) == (len(set(chosen)) > 1)
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=6)))
+@pytest.mark.parametrize("seed", marked(range(6), release_from=2))
 def test_faults_and_harmless_releases_cause_no_alarm(seed):
     """Each start is another program with the same behaviour."""
     limits = count(10)

@@ -13,6 +13,8 @@ from totora.sim.world import SEGMENT_BYTES, World
 from totora.state.apply.parts import parts_of_machine
 from totora.state.replica.saver import GROUP_BYTES, SaveJob
 
+pytestmark = pytest.mark.slow
+
 MACHINES = SHARING | {
     f"{state}, {snapshot}": machine_of(state, snapshot) for state in STATES for snapshot in SNAPSHOTS
 }

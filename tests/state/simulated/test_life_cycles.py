@@ -9,12 +9,13 @@ from functools import partial
 
 import pytest
 
-from tests.machinery.levels import by_level
 from tests.machinery.sqlite_versions import versioned_start
 from tests.state.simulated.life_cycles import WILL, Applied, InMemory, LifeCycle, Recorded, rows_of
 from totora import Settings
 from totora.raft.session.differences import NO_MAJORITY
 from totora.sim import World
+
+pytestmark = pytest.mark.slow
 
 MACHINES = (InMemory, Applied, Recorded)
 
@@ -199,10 +200,9 @@ In the hardest cases, the leader is damaged, and no good member is to spare.
 """
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(
     ("machine", "step", "is_hardest", "seed"),
-    [(*case, seed) for seed, case in enumerate(by_level(quick=DAMAGES[:3], ci=DAMAGES))],
+    [(*case, seed) for seed, case in enumerate(DAMAGES)],
 )
 def test_random_runs_keep_good_states(machine, step, is_hardest, seed, monkeypatch):
     hardest_size = 5 if step is restart_good_followers else 3
@@ -282,14 +282,11 @@ async def ordinary_life(cycle):
         assert not any(member.host.running.status().unacknowledged for member in cycle.members)
 
 
-@pytest.mark.ci
-@with_machines(range(by_level(quick=3, ci=18)))
+@with_machines(range(18))
 def test_random_deploys_and_joins_need_no_operator(machine, seed, monkeypatch):
     run(ordinary_life, machine, seed, monkeypatch, sizes=[2, 3, 3], edited_share=0.6)
 
 
-@pytest.mark.ci
-@pytest.mark.regression
 def test_run_in_which_each_member_repeats_a_record_of_another_build(monkeypatch):
     run(ordinary_life, Recorded, 32, monkeypatch, sizes=[2, 3, 3], edited_share=0.6)
 
@@ -311,7 +308,6 @@ async def mistaken_deploy(cycle):
     assert rows_of(original.host) == cycle.acknowledged
 
 
-@pytest.mark.ci
-@with_machines(range(by_level(quick=3, ci=6)))
+@with_machines(range(6))
 def test_random_edits_outvote_no_original_by_their_replays(machine, seed, monkeypatch):
     run(mistaken_deploy, machine, seed, monkeypatch, sizes=[3, 3, 5], edited_share=1)

@@ -10,7 +10,7 @@ from typing import Any, Final
 import pytest
 
 from tests.machinery import probe
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
 from totora import ConfigurationError, Entry, Node, Replicated, Settings, VersionTooNew, command
 from totora.raft.core import versions
 from totora.sim import Cluster
@@ -62,6 +62,7 @@ class Program:
 SMALL: Final = Settings(segment_bytes=64 << 10, snapshot_bytes=4 << 10)
 
 
+@pytest.mark.slow
 def test_command_is_refused_until_all_members_support_it() -> None:
     program = Program()
     with Cluster(3, seed=1, machine=program) as cluster:
@@ -83,6 +84,7 @@ def test_command_is_refused_until_all_members_support_it() -> None:
         cluster.settle()
 
 
+@pytest.mark.slow
 def test_specification_detects_premature_activation(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(versions, "common_version", lambda state: state.machine_versions[state.id])
     program = Program()
@@ -114,12 +116,14 @@ def test_premature_command_is_invalid_on_all_nodes() -> None:
         assert {cluster.machine(id).objects["Till"].cents["ann"] for id in cluster.ids} == {5}
 
 
+@pytest.mark.slow
 def test_new_cluster_starts_at_latest_version() -> None:
     with Cluster(3, seed=2, machine=NewTill) as cluster:
         till = cluster.start().attach(NewTill())
         assert till.take.wait("ann", 1) == -1
 
 
+@pytest.mark.slow
 def test_outdated_program_stops_with_hint() -> None:
     program = Program()
     program.newer = True
@@ -133,7 +137,8 @@ def test_outdated_program_stops_with_hint() -> None:
         cluster.start(3)
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=2, ci=6)))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", marked(range(6), release_from=2))
 def test_rolling_upgrade_under_faults(seed: int) -> None:
     """Nodes are upgraded at random times, and snapshots are transferred between both versions.
 

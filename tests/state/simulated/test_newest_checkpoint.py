@@ -10,6 +10,8 @@ from totora.sim.env.gate import spend_command_time
 from totora.state.replica.evidence.skipped import SkippedCheckpoint
 from totora.state.replica.repairing.repair import Repair
 
+pytestmark = pytest.mark.slow
+
 
 def shop(fee, *, has_new_field=False):
     """A release with this fee. One without the new field cannot read the checkpoints of one with it."""

@@ -70,6 +70,7 @@ def cluster():
         yield cluster
 
 
+@pytest.mark.slow
 def test_timer_without_a_registration_is_noticed(cluster):
     reminders = cluster.attach(Reminders())
     runtime = probe.runtime(cluster.host(1).running)
@@ -84,6 +85,7 @@ def test_timer_without_a_registration_is_noticed(cluster):
         check_observers(runtime)
 
 
+@pytest.mark.slow
 def test_leader_records_rules_that_a_later_command_needs(cluster):
     reminders = cluster.attach(Reminders())
     context = probe.runtime(cluster.host(1).running).state.machine.context
@@ -96,6 +98,7 @@ def test_leader_records_rules_that_a_later_command_needs(cluster):
     assert library_of(context.raft.log.summary.machine_version) == RULES
 
 
+@pytest.mark.slow
 def test_leader_records_the_latest_rules_when_its_state_comes_to_need_them(monkeypatch):
     """A new condition in `Versions` needs no other change, even if no command calls `depend_on`."""
     needs = Versions._needs
@@ -134,6 +137,7 @@ def test_deadline_is_noticed_although_the_timekeeper_expects_none(cluster, monke
         check_observers(runtime)
 
 
+@pytest.mark.slow
 def test_kept_queue_registers_the_timekeeper(cluster):
     """A new leader may apply the entry that adds the queue after it has found nothing that can expire."""
     runtime = probe.runtime(cluster.host(1).running)
@@ -145,6 +149,7 @@ def test_kept_queue_registers_the_timekeeper(cluster):
     assert timekeeper.has_work
 
 
+@pytest.mark.slow
 def test_idle_leader_reaches_the_deadline_of_a_subclass_of_objects():
     deadline_ns = 5_000_000_000
 

@@ -41,6 +41,7 @@ def test_replay_with_another_type_of_result_is_not_reported_as_agreeing(run, rat
     run(WITHOUT_SNAPSHOTS, scenario)
 
 
+@pytest.mark.slow
 def test_equal_results_of_another_type_cause_no_warning(run):
     async def scenario(site):
         await site.world.sleep(6)
@@ -67,7 +68,7 @@ FORMATS = {
 }
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize("is_busy", [False, True])
 @pytest.mark.parametrize("way", ["first", "last", "join"])
 @pytest.mark.parametrize(
@@ -102,7 +103,7 @@ def test_new_format_raises_an_alarm_only_with_another_state(run, name, rate, way
     run(SILENT, scenario)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_varying_bytes_raise_no_alarm_after_a_command_of_the_new_release(run):
     async def scenario(site):
         await site.hosts[3].stop()

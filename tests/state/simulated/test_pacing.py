@@ -17,6 +17,8 @@ from totora.state.apply.parts import Piece, StateParts
 from totora.state.replica import pacing
 from totora.state.replica.saver import SaveJob
 
+pytestmark = pytest.mark.slow
+
 STEP_BYTES = 256 << 10
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from tests.classes.upgrades.bookings import Extra, Service, release
 from tests.machinery import probe
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
 from tests.state.simulated.quarantines import diverging, quarantined, snapshot
 from totora import ConfigurationError, NotYet, Replicated, Unavailable, command, query
 from totora.machines import Objects
@@ -29,6 +29,7 @@ def snapshot_in_backup(service, id):
         return backup.details.snapshot
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_undone", [False, True])
 def test_queries_wait_until_a_repaired_node_has_caught_up(is_undone, monkeypatch):
     class Bookings(release()):
@@ -72,6 +73,7 @@ def test_quarantine_is_durable_without_a_checkpoint(end):
         assert service.status(1).quarantined
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["stop", "kill"])
 @pytest.mark.parametrize("is_leader", [False, True])
 @pytest.mark.parametrize("snapshot_is", ["missing", "right", "wrong"])
@@ -109,6 +111,7 @@ class Total(Replicated):
         return self.sums["all"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_cause", [False, True])
 @pytest.mark.parametrize("has_snapshot", [False, True])
 def test_quarantine_stays_while_an_inexact_attribute_differs(has_snapshot, has_cause):
@@ -125,6 +128,7 @@ def test_quarantine_stays_while_an_inexact_attribute_differs(has_snapshot, has_c
             assert service.ask(1, "add", 0) == 8
 
 
+@pytest.mark.slow
 def test_recovered_node_names_a_remedy_that_ends_its_quarantine():
     with Service() as service:
         disk = quarantined(service).advance(1).stop(*service.ids).host(1).disk
@@ -158,6 +162,7 @@ def test_recovered_node_names_a_remedy_that_ends_its_quarantine():
     world.run(lambda *_: scenario())
 
 
+@pytest.mark.slow
 def test_recovery_reports_a_quarantine():
     with Service() as service:
         quarantined(service).advance(1).stop(*service.ids)
@@ -169,6 +174,7 @@ def test_recovery_reports_a_quarantine():
         assert found[1:] == [None, None]
 
 
+@pytest.mark.slow
 def test_calls_wait_while_a_quarantine_cannot_be_written():
     with Service() as service:
         host = diverging(service).host(1)
@@ -183,6 +189,7 @@ def test_calls_wait_while_a_quarantine_cannot_be_written():
         assert service.lose_power(1).deploy(release(), 1).status(1).quarantined
 
 
+@pytest.mark.slow
 def test_label_outlasts_the_log_of_its_checkpoint():
     """Release 0.3.0 has stored the quarantine only there."""
     with Service() as service:
@@ -202,7 +209,8 @@ def test_label_outlasts_the_log_of_its_checkpoint():
         assert (origin.checkpoint, origin.label.program) == (None, replica.context.program)
 
 
-@pytest.mark.parametrize("operations", by_level(quick=range(0, 48, 4), ci=range(48)))
+@pytest.mark.slow
+@pytest.mark.parametrize("operations", range(48))
 def test_power_loss_during_a_repair_leaves_no_wrong_state_in_use(operations):
     with Service() as service:
         wrong = snapshot(quarantined(service).advance(1), 1)
@@ -226,6 +234,7 @@ def test_wrong_snapshot_stays_rejected_after_a_restart():
         assert snapshot_in_backup(service.settle(), 1) != wrong
 
 
+@pytest.mark.slow
 def test_backup_replaces_a_rejected_snapshot():
     with Service() as service:
         wrong = repaired_without_a_new_snapshot(service)
@@ -233,6 +242,7 @@ def test_backup_replaces_a_rejected_snapshot():
         assert snapshot_in_backup(service, 1) != wrong
 
 
+@pytest.mark.slow
 def test_start_from_a_rejected_snapshot_is_quarantined():
     with Service() as service:
         repaired_without_a_new_snapshot(service)
@@ -276,6 +286,7 @@ def hasty_auditor(host):
     return auditor
 
 
+@pytest.mark.slow
 def test_contradicted_leader_takes_no_state_from_a_member_that_needs_its_snapshot():
     with Service() as service:
         resume, host = with_a_member_behind(service), service.host(2)
@@ -288,6 +299,7 @@ def test_contradicted_leader_takes_no_state_from_a_member_that_needs_its_snapsho
         expect_all_to_serve(service)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_snapshot", [False, True])
 def test_leader_waits_for_its_source_only_if_it_can_send_it_a_snapshot(has_snapshot):
     with Service() as service:
@@ -302,6 +314,7 @@ def test_leader_waits_for_its_source_only_if_it_can_send_it_a_snapshot(has_snaps
         expect_all_to_serve(service)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_fatal", [False, True])
 def test_contradicted_node_asks_the_next_member_after_it_has_become_the_leader(is_fatal):
     with Service() as service:
@@ -348,6 +361,7 @@ def occupy_the_source(service):
     return service
 
 
+@pytest.mark.slow
 def test_restart_after_a_failed_repair_keeps_the_own_state():
     with Service() as service:
         resume = with_a_slow_download(service)
@@ -358,6 +372,7 @@ def test_restart_after_a_failed_repair_keeps_the_own_state():
         assert not service.files(1, ".snapshot")
 
 
+@pytest.mark.slow
 def test_repair_needs_no_source_once_its_file_has_arrived(monkeypatch):
     downloads, downloaded = [], Repair.downloaded
     monkeypatch.setattr(Repair, "downloaded", lambda *arguments: downloads.append(arguments))
@@ -370,6 +385,7 @@ def test_repair_needs_no_source_once_its_file_has_arrived(monkeypatch):
         assert service.objects[1].seats == [1, 2]
 
 
+@pytest.mark.slow
 def test_repair_ignores_the_download_of_an_earlier_one():
     with Service() as service:
         resume = with_a_slow_download(service)
@@ -381,6 +397,7 @@ def test_repair_ignores_the_download_of_an_earlier_one():
         assert service.ask(1, "all") == [1]
 
 
+@pytest.mark.slow
 def test_repair_continues_if_another_one_replaces_the_offered_file():
     with Service() as service:
         resume = with_a_slow_download(service)
@@ -391,6 +408,7 @@ def test_repair_continues_if_another_one_replaces_the_offered_file():
         assert service.seats() == [[1]] * 3
 
 
+@pytest.mark.slow
 def test_repair_fails_if_the_offered_file_cannot_be_read():
     with Service() as service:
         resume, disk = with_a_slow_download(service), service.host(2).disk
@@ -403,6 +421,7 @@ def test_repair_fails_if_the_offered_file_cannot_be_read():
         assert service.ask(1, "all") == [1, 2]
 
 
+@pytest.mark.slow
 def test_damaged_audit_file_prevents_a_start():
     with Service() as service:
         disk = quarantined(service).kill(1).host(1).disk
@@ -412,7 +431,8 @@ def test_damaged_audit_file_prevents_a_start():
             service.deploy(release(), 1)
 
 
-@pytest.mark.parametrize("seed", by_level(quick=range(1), ci=range(6)))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", marked(range(6), release_from=2))
 def test_random_runs_diverge_and_repair(seed):
     report = simulate(
         Plan(seed=seed, seconds=25, size=3, workload="tally", faults=("diverge", "repair", "kill"))

@@ -5,6 +5,8 @@ import pytest
 from tests.promises.kinds import MEMORY, STORED, VARYING_SNAPSHOTS, Kind
 from tests.promises.site import Site
 
+pytestmark = pytest.mark.slow
+
 SILENT = MEMORY.replace("self.cents if amount else 0", "10")
 """Its results show no difference."""
 
@@ -27,7 +29,6 @@ async def deploy_after_a_missed_command(site, edit, rate=1):
     assert len(site.logged("repaired")) == count + 1
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("cause", ["snapshot bytes", "missing evidence"])
 def test_deploys_rotate_only_their_own_copies(cause, tmp_path, monkeypatch):
     monkeypatch.setattr("totora.state.replica.repairing.replaced.FILES_MAX", 3)
@@ -48,7 +49,6 @@ def test_deploys_rotate_only_their_own_copies(cause, tmp_path, monkeypatch):
     Site(Kind(source), tmp_path, monkeypatch).run(scenario)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("source", [MEMORY, SILENT], ids=["by a result", "by a trial"])
 def test_deploys_do_not_displace_a_contradicted_state(source, tmp_path, monkeypatch):
     async def scenario(site):

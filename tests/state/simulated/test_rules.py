@@ -16,6 +16,8 @@ from totora.objects import Dict, Locks
 from totora.raft.core import versions
 from totora.sim import Cluster
 
+pytestmark = pytest.mark.slow
+
 
 class Stock(Replicated):
     left: int

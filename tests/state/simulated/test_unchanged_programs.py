@@ -19,6 +19,8 @@ from totora.raft.core import versions
 from totora.raft.storage.audit import AuditFile
 from totora.state.replica import replica
 
+pytestmark = pytest.mark.slow
+
 
 class Ledger:
     __module__ = "models"

@@ -9,6 +9,8 @@ from totora import ConfigurationError, RemoteError, Replicated, Transactional, c
 from totora.rules import Rule
 from totora.sim import Cluster
 
+pytestmark = pytest.mark.slow
+
 
 @dataclass(frozen=True)
 class Key:

@@ -11,6 +11,8 @@ from tests.state.stored.ledgers import FullLedger, Ledger, SavedLedger
 from totora import ConfigurationError
 from totora.sim import check_stored_machine
 
+pytestmark = pytest.mark.slow
+
 COMMANDS = ["a", "bad", "b", "c"]
 
 

@@ -9,6 +9,8 @@ from totora import SqliteMachine
 from totora.sim import World
 from totora.sim.env.clock import S
 
+pytestmark = pytest.mark.slow
+
 
 def slow_down(host):
     host.machine_delay_ns = (5 * S, 5 * S)

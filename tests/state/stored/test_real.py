@@ -24,6 +24,7 @@ def use(machine, directory, scenario):
     return asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_event_loop_continues_while_the_machine_waits(tmp_path):
     """SQLite also checks that one thread makes all calls."""
     has_begun, may_end = threading.Event(), threading.Event()
@@ -61,6 +62,7 @@ def test_node_without_a_data_directory_gives_a_temporary_one():
     assert not directories[0].exists()
 
 
+@pytest.mark.slow
 def test_check_of_an_upgrade_uses_a_copy(tmp_path):
     use(FullLedger(), tmp_path, lambda node: node.apply("a"))
     before = (tmp_path / "machine/ledger.db").read_bytes()
@@ -76,6 +78,7 @@ def test_check_of_an_upgrade_uses_a_copy(tmp_path):
     assert (tmp_path / "machine/ledger.db").read_bytes() == before
 
 
+@pytest.mark.slow
 def test_check_of_an_upgrade_reports_commands_that_an_edited_program_executes_again(tmp_path):
     class Edited(Ledger):
         def apply(self, name: str, index: int) -> int:
@@ -121,6 +124,7 @@ def test_machine_that_cannot_work_is_refused(methods, error):
         Node(1, {1: ("127.0.0.1", 1)}, machine=type("Wrong", (Ledger,), methods)())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("attribute", [7, lambda self: 7])
 def test_machine_in_memory_may_have_the_name_applied_index(attribute, tmp_path):
     class Counter:
@@ -166,7 +170,7 @@ def test_annotation_of_the_index_is_not_the_type_of_the_commands():
     assert use(Ledger(), None, scenario) == 1
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_start_of_a_machine_in_memory_does_not_hold_its_snapshot(tmp_path):
     part_bytes, count = 1 << 18, 128
 

@@ -12,7 +12,7 @@ from functools import partial
 import pytest
 
 from tests.machinery import probe
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
 from tests.state.stored.ledgers import FullLedger, Ledger, SavedLedger, play
 from totora import (
     CommandFailed,
@@ -54,6 +54,7 @@ def events(world, name):
 # -- starts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [Ledger, SavedLedger, FullLedger])
 @pytest.mark.parametrize("end", ["stop", "kill"])
 def test_restart_repeats_no_command(kind, end):
@@ -78,6 +79,7 @@ def test_start_keeps_data_whose_snapshot_ends_with_other_entries():
         assert host.machine.calls == []
 
 
+@pytest.mark.slow
 def test_clean_restart_reads_no_state_that_the_data_includes():
     """The snapshot, the checkpoint of a backup and the log after them are damaged, and the start does not notice."""
     rng = random.Random(1)
@@ -105,6 +107,7 @@ def test_clean_restart_reads_no_state_that_the_data_includes():
         assert not events(world, "snapshot_damaged")
 
 
+@pytest.mark.slow
 def test_lost_data_is_built_from_the_snapshot_and_the_log():
     @play(SavedLedger)
     async def _(world, client):
@@ -122,6 +125,7 @@ def test_lost_data_is_built_from_the_snapshot_and_the_log():
             assert host.machine.calls == ["restore", "c"]
 
 
+@pytest.mark.slow
 def test_power_failures_lose_transactions_and_nothing_else():
     with Cluster(1, machine=FullLedger) as cluster:
         cluster.start()
@@ -175,6 +179,7 @@ class Converted(SavedLedger):
         return max(0, super().applied_index())
 
 
+@pytest.mark.slow
 def test_machine_in_memory_becomes_a_stored_one():
     @play(InMemory)
     async def _(world, client):
@@ -192,6 +197,7 @@ def test_machine_in_memory_becomes_a_stored_one():
             await restart(host)
 
 
+@pytest.mark.slow
 def test_converted_state_without_a_later_command_is_restored():
     """Its snapshot has the index 0, like an empty directory."""
 
@@ -213,6 +219,7 @@ class CorrectedLedger(SavedLedger):
         return super().apply(name.replace("bad", "corrected"), index)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("earlier", ["", "a"])
 @pytest.mark.parametrize("end", ["stop", "kill"])
 def test_failed_command_stays_failed_after_its_error_is_corrected(earlier, end):
@@ -247,6 +254,7 @@ def test_failed_command_hides_no_lost_transaction():
         assert await (await host.start()).query(None) == ["a", "b"]
 
 
+@pytest.mark.slow
 def test_failed_command_hides_no_command_that_the_machine_has_yet_to_write():
     class Unwritten(Ledger):
         def open(self, directory):
@@ -279,6 +287,7 @@ def test_data_beside_an_empty_log_is_refused():
         assert host.machine.calls == ["close"]
 
 
+@pytest.mark.slow
 def test_data_of_another_node_is_refused_although_its_index_fits():
     @play(FullLedger, size=3)
     async def _(world, client):
@@ -359,6 +368,7 @@ def test_crash_within_a_batch_repeats_no_command():
     assert all(isinstance(each, OutcomeUnknown) for each in outcomes)
 
 
+@pytest.mark.slow
 def test_mistake_in_recalling_a_result_does_not_stop_the_node():
     class Careless(SavedLedger):
         def result_at(self, index):
@@ -368,6 +378,7 @@ def test_mistake_in_recalling_a_result_does_not_stop_the_node():
     assert all(isinstance(each, OutcomeUnknown) for each in outcomes)
 
 
+@pytest.mark.slow
 def test_stored_results_are_limited(monkeypatch):
     monkeypatch.setattr(calls, "RESULTS_MAX", 5)
     with Cluster(1, machine=FullLedger) as cluster:
@@ -404,6 +415,7 @@ class JudgingLedger(FullLedger):
         return isinstance(error, BufferError)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("error", "base"),
     [
@@ -430,6 +442,7 @@ def test_failure_of_the_storage_stops_the_node_and_is_no_result(error, base):
         assert await (await host.start()).query(None) == ["fail"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("error", "base"),
     [(sqlite3.IntegrityError("UNIQUE"), FullLedger), (KeyError(1), FullLedger), (OSError(), JudgingLedger)],
@@ -479,6 +492,7 @@ def test_error_of_use_version_blames_no_command():
         assert not events(world, "local_failure")
 
 
+@pytest.mark.slow
 def test_query_stops_the_node_only_for_a_damaged_disk():
     @play(failing(sqlite3.OperationalError("no such table")))
     async def _(world, client):
@@ -535,6 +549,7 @@ def with_migration(script):
 ONE, OTHER = (f"INSERT INTO names VALUES ({number})" for number in (100, 101))
 
 
+@pytest.mark.slow
 def test_version_waits_until_the_members_have_the_same_migration():
     @play(with_migration(None), size=3)
     async def _(world, client):
@@ -551,6 +566,7 @@ def test_version_waits_until_the_members_have_the_same_migration():
         assert await client.compare() is None
 
 
+@pytest.mark.slow
 def test_new_cluster_with_different_scripts_warns():
     machines = [with_migration(script)() for script in (ONE, ONE, OTHER)]
 
@@ -571,6 +587,7 @@ def test_skipped_entry_reaches_no_machine():
 # -- the thread
 
 
+@pytest.mark.slow
 def test_slow_machine_causes_no_election_and_gets_whole_runs():
     @play(FullLedger, size=3)
     async def _(world, client):
@@ -605,6 +622,7 @@ def test_query_waits_for_its_answer():
         assert await answer == ["a"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_generator", [False, True])
 def test_commands_continue_during_a_snapshot_unless_it_is_a_generator(is_generator):
     class Large(SavedLedger):
@@ -663,6 +681,7 @@ async def damage_follower(world):
     return host
 
 
+@pytest.mark.slow
 def test_content_of_an_idle_cluster_is_read_once():
     @play(SavedLedger, size=3)
     async def _(world, client):
@@ -676,6 +695,7 @@ def test_content_of_an_idle_cluster_is_read_once():
         assert world.hosts[1].machine.calls == []
 
 
+@pytest.mark.slow
 def test_comparison_finds_other_rows_and_a_repair_replaces_them():
     @play(SavedLedger, size=3)
     async def _(world, client):
@@ -692,6 +712,7 @@ def test_comparison_finds_other_rows_and_a_repair_replaces_them():
         assert host.machine.calls == []
 
 
+@pytest.mark.slow
 def test_comparison_names_a_leader_that_differs():
     @play(SavedLedger, size=3)
     async def _(world, client):
@@ -701,6 +722,7 @@ def test_comparison_names_a_leader_that_differs():
         assert f"node {leader.id} differs from a majority" in await client.compare(timeout_s=60)
 
 
+@pytest.mark.slow
 def test_difference_without_a_majority_outlasts_a_restart():
     @play(SavedLedger, size=2)
     async def _(world, client):
@@ -714,6 +736,7 @@ def test_difference_without_a_majority_outlasts_a_restart():
         await world.until(lambda: "no majority" in str(host.running.status().why), within_s=20)
 
 
+@pytest.mark.slow
 def test_quarantine_of_a_machine_without_snapshots_ends_with_its_data():
     @play(Ledger, size=3)
     async def _(world, client):
@@ -732,6 +755,7 @@ def test_quarantine_of_a_machine_without_snapshots_ends_with_its_data():
         assert "without the data of its machine" in why
 
 
+@pytest.mark.slow
 def test_start_does_not_complete_a_failed_repair():
     @play(SavedLedger, size=3)
     async def _(world, client):
@@ -752,6 +776,7 @@ def test_start_does_not_complete_a_failed_repair():
         assert await (await restart(host)).query(None) == ["a", "b"]
 
 
+@pytest.mark.slow
 def test_start_completes_an_interrupted_repair_once():
     hosts = []
 
@@ -772,6 +797,7 @@ def test_start_completes_an_interrupted_repair_once():
         assert host.machine.calls == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["kill", "error"])
 def test_failed_repair_leaves_no_partial_data_for_the_log(end):
     """The node has no snapshot, and neither the repair nor the return to its own state is completed."""
@@ -805,6 +831,7 @@ def test_failed_repair_leaves_no_partial_data_for_the_log(end):
         assert host.machine.query(None) == ["a", "b"]
 
 
+@pytest.mark.slow
 def test_command_that_has_failed_on_one_node_only_is_not_passed_over_when_the_quarantine_ends():
     """It is the first command. So the data has no index, and the start compares the whole log again."""
     machines = [CorrectedLedger(), CorrectedLedger(), SavedLedger()]
@@ -823,6 +850,7 @@ def test_command_that_has_failed_on_one_node_only_is_not_passed_over_when_the_qu
             assert not node.has_diverged
 
 
+@pytest.mark.slow
 def test_comparison_that_cannot_show_anything_fails():
     class Unreadable(SavedLedger):
         def content(self):
@@ -840,6 +868,7 @@ def test_comparison_that_cannot_show_anything_fails():
             await client.compare(timeout_s=60)
 
 
+@pytest.mark.slow
 def test_comparison_names_a_member_that_is_down():
     @play(SavedLedger, size=3)
     async def _(world, client):
@@ -849,6 +878,7 @@ def test_comparison_names_a_member_that_is_down():
             await client.compare(timeout_s=60)
 
 
+@pytest.mark.slow
 def test_snapshot_removes_the_checkpoint_of_a_backup():
     @play(SavedLedger)
     async def _(world, client):
@@ -866,6 +896,7 @@ def test_snapshot_removes_the_checkpoint_of_a_backup():
         await world.until(lambda: not has_checkpoint(), within_s=120, step_s=1)
 
 
+@pytest.mark.slow
 def test_member_with_another_engine_warns_until_it_has_the_same():
     def with_engine(engine):
         return type("Described", (Ledger,), {"describe_engine": lambda self: engine})
@@ -890,6 +921,7 @@ def test_member_with_another_engine_warns_until_it_has_the_same():
 # -- the simulator
 
 
+@pytest.mark.slow
 def test_cluster_finds_replicas_with_other_content():
     with Cluster(3, machine=SavedLedger) as cluster:
         cluster.start().apply("a")
@@ -899,7 +931,7 @@ def test_cluster_finds_replicas_with_other_content():
         cluster.machine(2).db.execute("UPDATE rows SET name = 'a'")
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_cluster_with_faults_gives_the_same_run_again():
     def run():
         with Cluster(3, seed=2, machine=FullLedger) as cluster:
@@ -909,15 +941,15 @@ def test_cluster_with_faults_gives_the_same_run_again():
     assert run() == run()
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize("seed", range(by_level(quick=2, ci=6)))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", marked(range(6), release_from=2))
 def test_random_runs(seed):
     report = simulate(Plan(seed=seed, workload="stored", seconds=30))
     assert report.violation is None
     assert report.operations["ok"]
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_random_run_lets_a_start_restore_empty_data():
     """In this run, a node without any command starts from a saved state."""
     report = simulate(Plan(seed=417868169725, workload="stored"))

@@ -13,6 +13,8 @@ from totora.sim.env.clock import MS
 from totora.state.replica.replica import Replica
 from totora.state.stored.saver import StoredSaver
 
+pytestmark = pytest.mark.slow
+
 
 def spend(duration_ms):
     asyncio.get_running_loop().spend(duration_ms * MS)
@@ -55,7 +57,7 @@ class LargeLedger(SavedLedger):
 @pytest.mark.parametrize("backup_count", [1, 3])
 @pytest.mark.parametrize(
     ("snapshot_s", "pause_s"),
-    [pytest.param(0.01, 0.001, marks=pytest.mark.ci), (0.4, 0.25), (1.5, 0.25), (6, 0.25)],
+    [(0.01, 0.001), (0.4, 0.25), (1.5, 0.25), (6, 0.25)],
 )
 def test_backups_and_snapshots_do_not_starve_each_other(snapshot_s, pause_s, backup_count):
     @play(LargeLedger, snapshot_bytes=1 << 30, snapshot_s=snapshot_s)

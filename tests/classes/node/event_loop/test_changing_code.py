@@ -8,6 +8,8 @@ from tests.classes.node.event_loop.loading import MODULE, load
 from totora.classes.node.user_code.short_code import is_short
 from totora.machines import Objects
 
+pytestmark = pytest.mark.slow
+
 PROGRAM = """
 from dataclasses import dataclass
 from typing import ClassVar

@@ -13,6 +13,8 @@ from totora.classes.transactions.running import running_here
 from totora.sim import Cluster
 from totora.state.machine.steps import STEP_ITEMS, Unfinished, advance, finish
 
+pytestmark = pytest.mark.slow
+
 
 class Gate:
     """Holds or rejects the decoding of a `Target` while `is_armed`."""

@@ -13,6 +13,8 @@ import pytest
 from totora.raft.wire.entries import EntryCodec
 from totora.schema.fitting import has_type
 
+pytestmark = pytest.mark.slow
+
 
 class Size(enum.Enum):
     SMALL = "a"

@@ -82,6 +82,7 @@ async def add_while_decoding(till):
     return added
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_cancelled", [False, True])
 def test_later_result_waits_for_one_that_is_being_decoded(is_cancelled):
     async def main():
@@ -97,7 +98,7 @@ def test_later_result_waits_for_one_that_is_being_decoded(is_cancelled):
     asyncio.run(main())
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_decoding_that_does_not_end_is_abandoned_at_the_timeout():
     async def main():
         async with running() as (_, till):
@@ -131,6 +132,7 @@ class Price:
             assert self.cents or MAY_END.wait(HANG_S)
 
 
+@pytest.mark.slow
 def test_value_that_hangs_or_fails_affects_only_its_caller():
     async def main():
         prices = Dict(Price, "prices")

@@ -13,6 +13,8 @@ from totora import Node, NodeStopped, Unavailable
 from totora.classes.node.threads.local_values import JOB_THREADS_MAX
 from totora.objects import Dict, Queue
 
+pytestmark = pytest.mark.slow
+
 IS_ARMED = threading.Event()
 MAY_END = threading.Event()
 HANGING = []
@@ -201,7 +203,6 @@ def test_no_job_is_taken_without_a_thread(monkeypatch):
     run(scenario, jobs)
 
 
-@pytest.mark.ci
 def test_dead_letter_names_a_decoding_that_outlasts_the_ttl():
     jobs = Queue(Mail, "jobs", ttl_s=1, deliveries_max=1)
 

@@ -20,6 +20,8 @@ from tests.machinery.nodes import QUICK
 from totora import Client, InvalidRequest, Node, NotYet, Unavailable
 from totora.objects import Dict, Queue, Set
 
+pytestmark = pytest.mark.slow
+
 SOURCE = Path(__file__).with_name("program.py").read_text()
 EDITED = SOURCE.replace("LIMIT = 1_000", "LIMIT = 2_000").replace("# ADDED", "added: Record | None = None")
 
@@ -246,7 +248,6 @@ def export_and_import(id, address, file):
     assert all(each["value"] in values for each in edited)
 
 
-@pytest.mark.ci
 def test_event_loops_run_only_code_that_is_proven_short(tmp_path, monkeypatch):
     monkeypatch.setitem(sys.modules, MODULE, None)  # The last program is removed at the end.
     first = tmp_path / "first.py"

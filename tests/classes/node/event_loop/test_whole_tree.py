@@ -5,9 +5,13 @@ import copy
 import sys
 import textwrap
 
+import pytest
+
 from tests.classes.node.event_loop.loading import MODULE, load
 from totora.classes.node.user_code.short_code import is_short
 from totora.machines import Objects
+
+pytestmark = pytest.mark.slow
 
 HEAD = """
 from dataclasses import dataclass

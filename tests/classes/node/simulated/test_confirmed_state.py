@@ -14,6 +14,8 @@ from totora.raft.core.messages import ReadAccepted
 from totora.sim.env.gate import spend_command_time
 from totora.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 
 class Visits(Replicated):
     count: int
@@ -99,7 +101,7 @@ HISTORIES = [restart, install_snapshot, isolate, pause, change_leader, lead, bec
 
 
 @pytest.mark.parametrize("backlog_s", [0, 4])
-@pytest.mark.parametrize("transport", ["tcp", pytest.param("udp", marks=pytest.mark.ci)])
+@pytest.mark.parametrize("transport", ["tcp", "udp"])
 @pytest.mark.parametrize("history", HISTORIES)
 def test_node_that_had_contact_answers_for_the_maximum_age(history, transport, backlog_s):
     """Whatever happened before, it waits for nothing but its own backlog, and never answers with an older state."""

@@ -26,6 +26,7 @@ class Freed(BaseModel):
     kind: Literal["freed"] = "freed"
 
 
+@pytest.mark.slow
 def test_events_of_several_models_survive_a_restart():
     class Seats(Replicated):
         changes = Events(Held | Freed)
@@ -64,6 +65,7 @@ def test_history_of_models_is_encoded_in_steps():
     )
 
 
+@pytest.mark.slow
 def test_history_is_limited_in_bytes(monkeypatch):
     monkeypatch.setattr("totora.classes.store.history.HISTORY_BYTES_MAX", 16_000)
     with Cluster(1, machine=Holds) as cluster:
@@ -91,6 +93,7 @@ def checksums(history, seats):
     return objects.checksums()
 
 
+@pytest.mark.slow
 def test_replicas_compare_events_but_not_how_many_they_keep():
     assert not differing(checksums(2, "abcdef"), checksums(100, "abcdef"))
     assert differing(checksums(2, "abcdef"), checksums(100, "abcde"))
@@ -98,6 +101,7 @@ def test_replicas_compare_events_but_not_how_many_they_keep():
     assert differing(checksums(2, "abcdef"), checksums(2, "abcdEf"))
 
 
+@pytest.mark.slow
 def test_listener_does_not_wait_for_the_query_of_a_killed_node():
     with Cluster(3, machine=Holds) as cluster:
         leader = cluster.start().leader()

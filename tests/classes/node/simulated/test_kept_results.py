@@ -8,6 +8,8 @@ import pytest
 from tests.classes.upgrades.bookings import Service
 from totora import OutcomeUnknown, Replicated, command, evolved
 
+pytestmark = pytest.mark.slow
+
 PAID, CENTS, NOTE = ("paid", int, 0), ("cents", int, 0), ("note", str, "")
 
 

@@ -80,11 +80,13 @@ def test_timer_for_the_past_follows_those_that_are_due(cluster, kind):
     assert required(cluster) == {8}
 
 
+@pytest.mark.slow
 def test_chain_that_catches_up_too_slowly_is_reported(cluster, monkeypatch):
     monkeypatch.setattr(late_chains, "CATCH_UP_NS", 1_000_000)
     assert logged(run_chain(cluster, "catches up", LINKS).world, "timer_behind")
 
 
+@pytest.mark.slow
 def test_rules_6_keep_their_order_but_warn(cluster, monkeypatch):
     monkeypatch.setattr(versions, "RULES", 6)
     run_chain(cluster, "same time", LINKS)
@@ -93,6 +95,7 @@ def test_rules_6_keep_their_order_but_warn(cluster, monkeypatch):
     assert required(cluster) == {6}
 
 
+@pytest.mark.slow
 def test_timers_of_an_outage_keep_their_order(cluster):
     cluster.start().settle().attach(Chains()).set.wait(ahead_s=[5, 3, 4, 2])
     cluster.lose_power(1).advance(10).start()

@@ -17,6 +17,8 @@ from totora.schema.models import encode
 from totora.sim import Cluster
 from totora.version_numbers import library_of
 
+pytestmark = pytest.mark.slow
+
 
 @dataclass
 class Link:

@@ -9,6 +9,8 @@ import pytest
 from totora import Replicated, command, query
 from totora.sim import Cluster, NondeterminismError
 
+pytestmark = pytest.mark.slow
+
 
 class SoldOut(Exception):
     pass

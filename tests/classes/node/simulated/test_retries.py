@@ -18,6 +18,8 @@ from totora.rules import Rule
 from totora.sim import Cluster
 from totora.version_numbers import library_of
 
+pytestmark = pytest.mark.slow
+
 
 class Point(msgspec.Struct, frozen=True):
     inner: Any

@@ -117,6 +117,7 @@ def test_wrong_clock_of_the_leader_is_ignored(error_ns, transport):
         cluster.expect(lambda: rung(cluster, 1), "the timer runs", within=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("id", [1, 2], ids=["leader", "follower"])
 @pytest.mark.parametrize("jump_ns", [DAYS_NS, -DAYS_NS], ids=["ahead", "behind"])
 def test_jump_of_one_clock_is_ignored(id, jump_ns):
@@ -129,6 +130,7 @@ def test_jump_of_one_clock_is_ignored(id, jump_ns):
         assert not rung(cluster, 1)
 
 
+@pytest.mark.slow
 def test_time_follows_clocks_that_are_corrected_during_a_term():
     cluster, alarms = started(errors_ns={2: -DAYS_NS, 3: -DAYS_NS})
     with cluster:
@@ -153,6 +155,7 @@ def test_time_passes_when_all_clocks_are_set_back():
         cluster.expect(lambda: rung(cluster, 1), "the timer runs", within=2)
 
 
+@pytest.mark.slow
 def test_leader_corrects_its_time_before_its_first_command():
     """At the start of its election, node 2 knows only two of five clocks, and both are wrong."""
     cluster, alarms = started(5, errors_ns={1: DAYS_NS, 2: DAYS_NS})
@@ -182,6 +185,7 @@ def test_rate_of_the_monotonic_clock_is_ignored(drift_ppm, size):
             assert abs(error_s(cluster, time.result())) < 0.7
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("transport", ["tcp", "udp"])
 @pytest.mark.parametrize(
     ("leave", "wait_s"), [("kill", 4), ("lose_power", 4), ("pause", 4), ("pause", 0), ("stay", 0)]
@@ -198,6 +202,7 @@ def test_clocks_that_are_ahead_in_turn_are_no_majority(leave, wait_s, transport)
         assert not rung(cluster, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("id", [1, 2], ids=["leader", "follower"])
 def test_clock_that_is_set_back_is_ignored_while_a_member_is_down(id):
     cluster, alarms = started()
@@ -231,6 +236,7 @@ def test_timers_catch_up_in_the_order_of_their_times(monkeypatch):
         assert rung(cluster, 1) == ["0", "1", "2", "3", "4", "5", "5.5", "6"]
 
 
+@pytest.mark.slow
 def test_entries_with_rules_5_keep_their_effect(monkeypatch):
     """A listed timer overtakes a later set one, and a time that is ahead passes at 99 %."""
     monkeypatch.setattr("totora.raft.core.versions.RULES", 5)
@@ -249,6 +255,7 @@ def test_entries_with_rules_5_keep_their_effect(monkeypatch):
         assert 9.9 <= (alarms.now.wait() - before).total_seconds() < 10
 
 
+@pytest.mark.slow
 def test_skipped_entry_removes_the_timer_that_it_would_execute(monkeypatch):
     monkeypatch.setattr("totora.raft.core.versions.RULES", 6)  # Later, no new timer precedes one that is due.
 
@@ -266,6 +273,7 @@ def test_skipped_entry_removes_the_timer_that_it_would_execute(monkeypatch):
     assert run((last_index + 3,))[1] == ["0", "1", "5.5"]
 
 
+@pytest.mark.slow
 def test_leader_with_two_fast_clocks_asks_the_others_after_a_pause():
     with Cluster(
         2, seed=1, machine=Alarms, settings=Settings(election_min_s=60, election_max_s=70)
@@ -301,6 +309,7 @@ def test_timer_runs_while_the_leader_is_busy():
         load.result()
 
 
+@pytest.mark.slow
 def test_timers_keep_up_with_the_commands_that_set_them(monkeypatch):
     monkeypatch.setattr("totora.classes.node.timers.timer_runner.ENTRIES_MAX", 2)
     cluster, alarms = started(1)
@@ -404,6 +413,7 @@ def test_repeated_call_gets_the_first_outcome_at_any_node():
 # -- backups
 
 
+@pytest.mark.slow
 def test_restored_cluster_continues_timers_and_repeats_no_id():
     cluster, alarms = started()
     with cluster:
@@ -439,6 +449,7 @@ def test_restored_cluster_continues_timers_and_repeats_no_id():
     World(1, size=0, joiners=3, machine=lambda: Objects([Alarms()])).run(continue_from_backup)
 
 
+@pytest.mark.slow
 def test_key_is_refused_by_a_cluster_of_the_previous_release(monkeypatch):
     monkeypatch.setattr("totora.raft.core.versions.RULES", 3)
     cluster, alarms = started(1)

@@ -18,6 +18,8 @@ from totora.sim import Cluster
 from totora.sim.checks.waiting import WOKEN, check_parked
 from totora.state.apply.calls import Calls
 
+pytestmark = pytest.mark.slow
+
 
 class Flags(Replicated):
     names: dict[str, None]

@@ -86,6 +86,7 @@ def test_loop_visits_the_first_matches_once_unless_it_deletes_them():
     assert list(users.by_rank) == [User("ann", 11), User("bob", 12)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("order", "rank"), [(iter, 0), (reversed, 4_999)])
 def test_loop_in_a_command_reads_only_the_entries_that_it_reaches(monkeypatch, order, rank):
     class Taking(Users):
@@ -196,6 +197,7 @@ def test_rows_are_indexed_without_code_of_the_user_and_none_is_refused():
             assert replica.by_rank.keys() == [1]
 
 
+@pytest.mark.slow
 def test_restore_builds_the_indexes_and_sorts_only_small_pieces(monkeypatch):
     sizes, sort = [], sorting._sorted
     monkeypatch.setattr(sorting, "PIECE_ENTRIES", 512)
@@ -223,6 +225,7 @@ def test_conversion_keeps_the_indexes_without_building_them(monkeypatch):
     assert users.by_rank.keys() == [6, 5]
 
 
+@pytest.mark.slow
 def test_results_errors_and_a_warning_come_from_the_leader(monkeypatch):
     monkeypatch.setattr(own_changes, "COMPARISONS_WARNED", 1)
 
@@ -247,6 +250,7 @@ def test_results_errors_and_a_warning_come_from_the_leader(monkeypatch):
     Nodes().run(UniqueUsers, scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("collides", [False, True])
 def test_migration_is_checked_when_it_ends(collides):
     class Migrated(UniqueUsers):
@@ -272,6 +276,7 @@ def test_migration_is_checked_when_it_ends(collides):
     Nodes().run(Users, scenario)
 
 
+@pytest.mark.slow
 def test_existing_duplicates_are_named_and_stop_nothing(tmp_path):
     async def scenario(nodes):
         await nodes.at(1).put({1: User("ann", 1), 2: User("ann", 2), 3: User("ann", 3)})
@@ -304,6 +309,7 @@ def test_entry_that_every_node_executes_keeps_its_effect():
     assert users.by_name.where("ann").keys() == [1, 4]
 
 
+@pytest.mark.slow
 def test_callers_send_no_command_until_the_leader_checks_it():
     class Converted(UniqueUsers, converted=2):
         pass

@@ -67,6 +67,7 @@ ASCENDING = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("hint", "values"), ASCENDING, ids=lambda each: getattr(each, "__name__", ""))
 def test_values_are_in_their_order_after_none(hint, values):
     record, values = with_field(hint | None), [None, *values]
@@ -121,6 +122,7 @@ def test_limits_beyond_all_stored_values_work(hint, far):
     assert (replica.index.range(-far, far).keys(), len(replica.index.where(far))) == ([1, 2], 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("hint", "read"),
     [
@@ -185,6 +187,7 @@ class Box(Generic[T]):
     value: T = "default"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("record", [Plain, Positional, Short, Named, Model, Renamed, Box[str]])
 def test_each_kind_of_record_has_its_fields(record):
     machine = Running(indexed(record))
@@ -218,6 +221,7 @@ def test_function_need_not_be_a_lambda(function):
     assert replica.index.where("a", 2).keys() == [1]
 
 
+@pytest.mark.slow
 def test_cursor_belongs_to_the_types_of_the_fields_and_keys():
     replicas = []
     for hint, values in ASCENDING[:2] + ASCENDING[3:8]:
@@ -243,6 +247,7 @@ def test_index_does_not_hide_why_a_record_is_refused(setting):
         indexed(Refused)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "function",
     [
@@ -278,6 +283,7 @@ def test_function_that_does_not_only_name_fields_is_refused_with_its_class(funct
             index = rows.index(function)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "hint", [Decimal, bytes, int | float, list[str], tuple[int, int], Plain, Any, timedelta, Literal[1, "a"]]
 )

@@ -17,6 +17,8 @@ from totora.classes.values.attributes import state_of
 from totora.machines import Objects
 from totora.state.machine.steps import finish
 
+pytestmark = pytest.mark.slow
+
 BY_NAME, BY_PERIOD = (lambda each: each.name), (lambda each: each.period)
 
 
@@ -88,7 +90,6 @@ def test_indexes_match_the_rows_after_each_short_step(monkeypatch, builds, funct
     assert len(builds) == 2 * is_affected
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("function", [BY_NAME, BY_PERIOD])
 def test_no_call_builds_an_index_after_a_default_was_corrected_in_a_roll_out(builds, function):
     async def scenario(nodes):

@@ -11,12 +11,13 @@ import pytest
 
 from tests.classes.transactions.indexes.nodes import Nodes
 from tests.classes.transactions.machines import Machine
-from tests.machinery.levels import by_level
-from tests.machinery.marks import LEAVES_COROUTINES
+from tests.machinery.marks import LEAVES_COROUTINES, marked
 from totora import NotUnique, Table, Transactional, command, query
 from totora.classes.store.containers import rows as rows_module
 from totora.classes.transactions.indexes import sorting
 from totora.sim.simulation import Plan, simulate
+
+pytestmark = pytest.mark.slow
 
 
 class Tier(Enum):
@@ -171,7 +172,7 @@ def _small_pieces(monkeypatch):
     monkeypatch.setattr(sorting, "_SAMPLE_STEP", 2)
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=10)))
+@pytest.mark.parametrize("seed", marked(range(10), release_from=2))
 def test_indexes_equal_a_scan_without_a_cluster(seed):
     rng, replica, model, outcomes = random.Random(seed), Strict(), {}, Counter()
     for step in range(250):
@@ -193,7 +194,7 @@ def test_indexes_equal_a_scan_without_a_cluster(seed):
     assert len(outcomes) == 3
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=pytest.mark.ci) for each in range(1, 4))])
+@pytest.mark.parametrize("seed", range(4))
 def test_indexes_equal_a_scan_on_all_nodes(seed):
     rng, outcomes = random.Random(seed), Counter()
 
@@ -240,10 +241,9 @@ def test_workload_meets_duplicates_and_a_seed_replays_it():
     assert simulate(plan) == report
 
 
-@pytest.mark.ci
 @LEAVES_COROUTINES
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=4)))
+@pytest.mark.parametrize("seed", marked(range(4), release_from=2))
 def test_unique_index_holds_under_all_faults(seed):
     report = simulate(Plan(seed=seed, workload="names", seconds=30))
     assert report.violation is None, f"at {report.at_s} s: {report.violation}"

@@ -11,6 +11,8 @@ from totora.raft.api.ranges import RangeGroup
 from totora.raft.session.groups import RequestGroup
 from totora.sim import Cluster
 
+pytestmark = pytest.mark.slow
+
 each_method = pytest.mark.parametrize("method", ["propose", "apply", "index_range"])
 
 

@@ -135,6 +135,7 @@ def test_single_node_gets_a_higher_token_at_each_start():
         assert jobs[0].token < jobs[1].token < jobs[2].token
 
 
+@pytest.mark.slow
 def test_jobs_overlap_until_an_isolated_leader_steps_down_and_a_machine_can_refuse_the_older_one():
     class Fenced:
         token = 0
@@ -227,6 +228,7 @@ def test_job_ends_even_if_the_same_token_is_back_before_it_runs():
         cluster.start().call(close_and_open)
 
 
+@pytest.mark.slow
 def test_iterator_follows_the_members_and_a_removed_leader_ends_its_job():
     with Cluster(3) as cluster:
         jobs = Jobs().run_on(cluster.start())
@@ -248,6 +250,7 @@ def test_iterator_follows_the_members_and_a_removed_leader_ends_its_job():
         assert [member.id for member in seen[kept][-1].members] == [kept]
 
 
+@pytest.mark.slow
 def test_each_reader_gets_each_leader_and_a_slow_one_only_the_latest():
     with Cluster(3) as cluster:
         first = cluster.start().settle().leader()
@@ -266,6 +269,7 @@ def test_each_reader_gets_each_leader_and_a_slow_one_only_the_latest():
         assert reading.result() is None, "a normal stop ends the loop"
 
 
+@pytest.mark.slow
 def test_iterator_continues_after_a_timeout():
     async def read(node):
         leaders = node.leaders()
@@ -350,6 +354,7 @@ async def ignore_one_cancellation():
         await forever()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("depth", [1, 2])
 @pytest.mark.parametrize("ignored", [1, 2])
 def test_body_that_misses_the_cancellation_is_cancelled_again(ignored, depth):
@@ -372,6 +377,7 @@ def test_body_that_misses_the_cancellation_is_cancelled_again(ignored, depth):
         running.result()
 
 
+@pytest.mark.slow
 def test_body_has_time_to_clean_up():
     async def job(node):
         with suppress(LeaseLost):

@@ -17,6 +17,8 @@ from totora.objects import Counter
 from totora.raft.client.leader_checks import REQUESTS_MIN
 from totora.sim.world import Host, World
 
+pytestmark = pytest.mark.slow
+
 FAR_NS = 40_000_000
 
 
@@ -138,11 +140,8 @@ def observed(request, moment, leader_is, can_move):
 
 
 @pytest.mark.parametrize("leader_is", ["compacted", "distant", "cut off"])
-@pytest.mark.parametrize(
-    "moment", [pytest.param(each, marks=pytest.mark.ci) for each in ("before", "during")] + ["after"]
-)
+@pytest.mark.parametrize("moment", ["before", "during", "after"])
 @pytest.mark.parametrize("kind", REQUESTS)
-@pytest.mark.sampled("kind")
 def test_request_is_not_affected_by_a_move(kind, moment, leader_is):
     assert observed(kind, moment, leader_is, True) == observed(kind, moment, leader_is, False)
 

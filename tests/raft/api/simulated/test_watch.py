@@ -13,8 +13,9 @@ from typing import Any, TypeVar
 import pytest
 
 from tests.machinery import probe
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
 from tests.machinery.simulated.clients import client_elsewhere
+from tests.machinery.sizes import sized
 from totora import Client, Compacted, Entry, Node, NodeId, NodeStopped, Settings
 from totora.sim import Cluster, Pending
 from totora.sim.workloads.key_value import Command, CompareAndSet, KeyValue, Put
@@ -63,7 +64,7 @@ def more_than(count: int, seen: list[Entry[str]]) -> bool:
 # -- under all faults ------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=3)))
+@pytest.mark.parametrize("seed", marked(range(3), slow_from=1, release_from=2))
 def test_watch_yields_each_entry_once_in_order(seed: int) -> None:
     """Each node has a watcher that continues after a crash.
 
@@ -94,7 +95,7 @@ def test_watch_yields_each_entry_once_in_order(seed: int) -> None:
                 await follow(client, at_client)
 
         task = loop.create_task(at_a_client())
-        faults = cluster.chaos(by_level(quick=30, ci=60), work=work)
+        faults = cluster.chaos(sized(small=30, large=60), work=work)
         cluster.propose("the last one")
         work()
         cluster.advance(10)
@@ -135,6 +136,7 @@ def test_client_fails_over_from_isolated_node() -> None:
     play(scenario)
 
 
+@pytest.mark.slow
 def test_watch_resumes_after_partition() -> None:
     """The watch has no timeout. It ends when the node stops."""
 
@@ -161,6 +163,7 @@ def test_watch_resumes_after_partition() -> None:
     play(scenario)
 
 
+@pytest.mark.slow
 def test_watch_defaults_to_new_entries() -> None:
     """The start is linearizable: entries that were acknowledged before are not returned, even if this node does
     not know them yet.
@@ -187,6 +190,7 @@ def test_watch_defaults_to_new_entries() -> None:
     play(scenario)
 
 
+@pytest.mark.slow
 def test_watch_includes_commands() -> None:
     """This includes refused commands, because they are in the log too."""
     commands = [Put("pear", "1"), CompareAndSet("pear", "2", "3"), Put("plum", "4")]
@@ -207,6 +211,7 @@ def test_watch_includes_commands() -> None:
 # -- compaction ------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at_client", [False, True], ids=["at a node", "at a client"])
 def test_slow_watcher_gets_first_retained_index(at_client: bool) -> None:
     """The watcher first gets the entries that were already read. Then it can continue from the first entry that is kept."""
@@ -237,6 +242,7 @@ def test_slow_watcher_gets_first_retained_index(at_client: bool) -> None:
     play(scenario, settings=SHORT_LOGS)
 
 
+@pytest.mark.slow
 def test_installed_snapshot_ends_lagging_watch() -> None:
     """The node was stopped for so long that the next entries are compacted everywhere.
 
@@ -298,6 +304,7 @@ def test_abandoned_watch_is_cleaned_up() -> None:
     play(scenario)
 
 
+@pytest.mark.slow
 def test_step_that_is_cancelled_loses_nothing() -> None:
     """The cancellation may come from a timeout."""
 

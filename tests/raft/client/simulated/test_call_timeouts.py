@@ -58,6 +58,7 @@ def test_node_waits_as_long_as_its_client(size):
     run(scenario, size)
 
 
+@pytest.mark.slow
 def test_client_asks_a_node_of_an_earlier_release_again(monkeypatch):
     """Such a node has rules 5, and does not remember the timeout of a client."""
     monkeypatch.setattr("totora.raft.core.versions.RULES", 5)
@@ -71,6 +72,7 @@ def test_client_asks_a_node_of_an_earlier_release_again(monkeypatch):
     run(scenario)
 
 
+@pytest.mark.slow
 def test_call_ends_at_its_timeout():
     async def scenario(world, importer):
         began_s = world.loop.time()
@@ -80,6 +82,7 @@ def test_call_ends_at_its_timeout():
     run(scenario)
 
 
+@pytest.mark.slow
 def test_node_stops_waiting_for_a_client_that_has_left():
     async def scenario(world, importer):
         calls = backlog(importer, 3_600, 400)
@@ -95,6 +98,7 @@ def test_node_stops_waiting_for_a_client_that_has_left():
     run(scenario)
 
 
+@pytest.mark.slow
 def test_query_is_answered_behind_a_steady_backlog():
     async def scenario(world, importer):
         local = Importer()

@@ -18,6 +18,8 @@ from totora.raft.node.requests.requests import Requests
 from totora.raft.wire.client import MachineAnswered
 from totora.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 
 def run(scenario, seed=1, *, begins_at_leader=False):
 

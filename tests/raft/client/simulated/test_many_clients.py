@@ -20,6 +20,8 @@ from totora.raft.session import arrivals
 from totora.sim.world import World
 from totora.state.apply.calls import Calls
 
+pytestmark = pytest.mark.slow
+
 CLIENTS, CALLS = 12, 12
 
 

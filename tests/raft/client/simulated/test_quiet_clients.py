@@ -7,6 +7,8 @@ import pytest
 from totora import Client, Unavailable
 from totora.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 
 def after_pause(pause_s, scenario):
     async def paused(world):

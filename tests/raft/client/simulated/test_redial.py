@@ -12,6 +12,8 @@ from totora.objects import Counter
 from totora.raft.client.connection import BACKOFF_MAX_NS
 from totora.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("size", [1, 3])
 def test_an_earlier_outage_does_not_slow_the_dials_in_the_next(size, monkeypatch):

@@ -12,6 +12,8 @@ from totora import Leased
 from totora.objects import Dict, Locks
 from totora.sim import Cluster
 
+pytestmark = pytest.mark.slow
+
 DELAY_S = 0.005
 ROUND_TRIP_S = 2 * DELAY_S
 SLACK_S = 0.003

@@ -45,7 +45,7 @@ async def cluster(names=NAMES):
     assert {end.closes for end in switch.ends} <= {1}
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["fails", "stalls", "vanishes", "repeats"])
 def test_entries_arrive_once_after_all_connections_have_broken(fault, monkeypatch):
     monkeypatch.setattr(own_stream, "TICK_S", 0.2)
@@ -157,7 +157,7 @@ class Busy:
         list(parts)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_client_waits_for_a_slow_snapshot(monkeypatch, tmp_path):
     monkeypatch.setattr(own_stream, "TICK_S", 0.1)
     switch, machine = Switch(), Busy()

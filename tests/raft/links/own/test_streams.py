@@ -48,6 +48,7 @@ async def joined(own, other):
     return network, dialled, accepted
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("side", [0, 1], ids=["dialled", "accepted"])
 @pytest.mark.parametrize("fault", FAULTS)
 def test_both_ends_notice_a_fault_in_one_direction(fault, side):
@@ -89,6 +90,7 @@ class Slow(Pipe):
         return data
 
 
+@pytest.mark.slow
 def test_slow_connection_without_a_limit_gets_only_a_window_and_stays_open():
     async def scenario():
         own, other = pipes()
@@ -113,6 +115,7 @@ class Dividing(Pipe):
             data = data[size:]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_close_delivers_everything_however_it_is_divided(seed):
     async def scenario():

@@ -23,6 +23,8 @@ from tests.raft.links.udp.cluster import UDP, Faults, counters, leader_of, peer,
 from totora import ConfigurationError, Entry, Node, NodeStatus, RaftNode, append_request
 from totora.config import SECONDS_MAX
 
+pytestmark = pytest.mark.slow
+
 
 async def all_entries(node: Node[str]) -> list[Entry[str]]:
     return [entry async for entry in node.entries()]

@@ -12,10 +12,13 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
-from tests.machinery.levels import by_level
 from tests.machinery.logs import read_log
+from tests.machinery.marks import marked
+from tests.machinery.sizes import sized
 from tests.raft.links.udp.cluster import Faults, counters, leader_of, running
 from totora import Client, Entry, LogMismatch, Node
+
+pytestmark = pytest.mark.slow
 
 SENDERS: Final = 4
 """One at each of three nodes, and a client process."""
@@ -55,10 +58,10 @@ def has(node: Node[str], index: int) -> bool:
 
 @pytest.mark.parametrize(
     ("loss", "count"),
-    [(0.01, by_level(quick=150, ci=400)), (0.2, by_level(quick=60, ci=150))],
+    [(0.01, 400), (0.2, 150)],
     ids=["1 percent", "20 percent"],
 )
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=3)))
+@pytest.mark.parametrize("seed", marked(range(3), release_from=1))
 def test_no_entry_is_lost_duplicated_or_reordered(loss: float, count: int, seed: int, tmp_path: Path) -> None:
     """As many come twice and as many late as are lost. All nodes and a client send; in the middle the leader stops."""
     nodes = free_addresses(3)
@@ -100,7 +103,7 @@ def test_conditional_appends_succeed_once(loss: float) -> None:
     """Three nodes add to a counter, each behind the entry that it read: a doubled append would be a lost count."""
     nodes = free_addresses(3)
     faults = Faults(seed=1, loss=loss, doubled=loss, late=loss)
-    each = by_level(quick=8, ci=60)
+    each = sized(small=8, large=60)
 
     async def scenario() -> None:
         async with running(nodes, entry_type=int, faults=faults) as started:
@@ -136,7 +139,7 @@ def test_reads_see_earlier_appends() -> None:
 
     async def scenario() -> None:
         async with running(nodes, faults=faults) as started:
-            for n in range(by_level(quick=10, ci=60)):
+            for n in range(sized(small=10, large=60)):
                 entry = await started[1 + n % 3].propose(str(n), timeout_s=HANG_S)
                 reader = started[1 + (n + 1) % 3]
                 assert await reader.read_index(timeout_s=HANG_S) >= entry.index

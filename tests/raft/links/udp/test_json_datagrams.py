@@ -10,7 +10,7 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from tests.raft.links.udp.datagrams import KINDS, _OrNone, batch, example, with_checksum
 from totora.config import UDP_BATCH_BYTES_MAX
 from totora.errors import ProtocolError
@@ -27,6 +27,7 @@ def sent(content: Any, hears: bool = True) -> bytes:
     return encode_datagram(HELLO, hears, content)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.__name__)
 @pytest.mark.parametrize("number", [0, 1, NUMBER_MAX])
 def test_message_round_trip(kind: type[Any], number: int) -> None:
@@ -34,6 +35,7 @@ def test_message_round_trip(kind: type[Any], number: int) -> None:
     assert decode_datagram(sent(message)).message() == message
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.__name__)
 def test_optional_members_may_be_missing(kind: type[Any]) -> None:
     message = example(kind, 1)
@@ -109,6 +111,7 @@ def test_largest_message_fits_datagram(entry_bytes: int) -> None:
     assert len(sent(call)) <= DATAGRAM_BYTES_MAX
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.__name__)
 @pytest.mark.parametrize("number", [-1, NUMBER_MAX + 1, 10**40])
 def test_out_of_range_numbers_are_rejected(kind: type[Any], number: int) -> None:
@@ -159,6 +162,7 @@ def all_of(datagram: Datagram) -> None:
     datagram.message()
 
 
+@pytest.mark.slow
 def test_fuzz_with_valid_checksum() -> None:
     rng = random.Random(1)
     junk: list[Any] = [
@@ -175,7 +179,7 @@ def test_fuzz_with_valid_checksum() -> None:
         2**64,
         "/w==",
     ]
-    for _ in range(by_level(quick=2_000, ci=10_000)):
+    for _ in range(sized(small=2_000, large=10_000)):
         fields = json.loads(sent(example(rng.choice(KINDS), 1)))
         del fields["checksum"]
         target = rng.choice([fields, fields["message"]])

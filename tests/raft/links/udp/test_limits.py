@@ -15,6 +15,8 @@ from totora import Client, ConfigurationError, EntryTooLarge, Node
 from totora.config import UDP_BATCH_BYTES_MAX
 from totora.raft.core.batch import HEADER_BYTES
 
+pytestmark = pytest.mark.slow
+
 LARGEST = UDP_BATCH_BYTES_MAX - HEADER_BYTES - 4
 """The largest entry: alone in a batch of 44 KiB."""
 

@@ -62,6 +62,7 @@ def test_mixed_transports_give_no_quorum() -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_cluster_may_change_its_transport(tmp_path: Path) -> None:
     """All nodes stopped and started again with the other one; what fits into datagrams is kept."""
     nodes = free_addresses(3)

@@ -17,7 +17,7 @@ from support.ports import free_addresses
 from support.waiting import eventually, run
 from tests.machinery import probe
 from tests.machinery.certificates import connection_warnings
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from tests.raft.links.udp.cluster import STABLE, Faults, Raw, counters, peer, raw_socket, running
 from tests.raft.links.udp.datagrams import KINDS, example, with_checksum
 from totora import Node
@@ -28,7 +28,9 @@ from totora.raft.wire.handshake import Hello, Refusal, hash_of_list
 from totora.raft.wire.json_datagrams import DATAGRAM_BYTES_MAX, decode_datagram, encode_datagram
 from totora.types import NodeId
 
-COUNT: Final = by_level(quick=1_000, ci=10_000)
+pytestmark = pytest.mark.slow
+
+COUNT: Final = sized(small=1_000, large=10_000)
 AT_A_TIME: Final = 50
 """So many fit into any socket's buffer."""
 
@@ -198,7 +200,7 @@ def test_fuzz_with_valid_checksum_and_member_id() -> None:
         async with running(nodes, ids=[1, 2]) as started, raw_socket(nodes[3]) as raw:
             await started[1].propose("before")
             cluster_id = bytes.fromhex(started[1].status().cluster_id or "")
-            for number in range(by_level(quick=300, ci=2_000)):
+            for number in range(sized(small=300, large=2_000)):
                 fields = json.loads(
                     encode_datagram(hello(cluster_id=cluster_id), True, example(rng.choice(KINDS), 1))
                 )

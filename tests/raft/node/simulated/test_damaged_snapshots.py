@@ -8,6 +8,8 @@ from totora import Settings
 from totora.sim.workloads.key_value import Command, KeyValue, Put
 from totora.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 DAMAGES = {
     "flipped": lambda disk, name: disk.flip(name, 100),
     "cut": lambda disk, name: disk.truncate(name, 100),

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
 from totora.errors import ConfigurationError, NodeStopped
 from totora.facade.node import Node
 from totora.raft.api.discovery_names import Discovery
@@ -21,6 +21,8 @@ from totora.raft.storage.identity import read_identity
 from totora.sim.env.gate import Gate
 from totora.sim.world import PORT, Host, World, read_all
 from totora.types import Address
+
+pytestmark = pytest.mark.slow
 
 R = TypeVar("R")
 
@@ -254,7 +256,7 @@ def test_stop_during_discovery() -> None:
     play(scenario)
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=10, ci=40)))
+@pytest.mark.parametrize("seed", range(40))
 def test_one_cluster_under_faults(seed: int) -> None:
     """Nodes crash, lose power and lose links at any moment, but keep their disks. In the end there is one cluster."""
 
@@ -293,7 +295,7 @@ def test_one_cluster_under_faults(seed: int) -> None:
     play(scenario, seed)
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=10, ci=40)))
+@pytest.mark.parametrize("seed", marked(range(40), release_from=15))
 def test_disk_loss_creates_no_second_cluster(seed: int) -> None:
     """Some runs end without a cluster and report the reason. None ends with two."""
 

@@ -6,15 +6,14 @@ from collections import Counter
 
 import pytest
 
-from tests.machinery.levels import by_level
 from tests.raft.node.simulated.power_failures import append_under_faults
 from tests.raft.node.simulated.witness import Witness
 from totora.sim.world import World
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.parametrize(
-    "seeds", by_level(quick=[range(4)], ci=[range(n, n + 10) for n in range(0, 20, 10)]), ids=str
-)
+
+@pytest.mark.parametrize("seeds", [range(n, n + 10) for n in range(0, 20, 10)], ids=str)
 def test_messages_wait_for_their_sync(seeds: range) -> None:
     """Every message and response in a run with many faults must match the data that the disks would have after
     a power failure.

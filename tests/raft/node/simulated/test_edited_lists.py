@@ -44,6 +44,7 @@ def test_edited_list_starts_no_second_cluster(settings, seed):
     EditedList(seed, settings).run()
 
 
+@pytest.mark.slow
 def test_nodes_of_a_longer_list_say_how_to_join(settings):
     async def scenario(world):
         await extend_list(world)
@@ -91,11 +92,13 @@ async def wipe_minority(world):
     await check_waiting(world)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scenario", [remove_founders, wipe_minority])
 def test_founders_start_no_second_cluster_after_a_change_of_members(settings, scenario):
     World(1, size=5, settings=settings).run(scenario)
 
 
+@pytest.mark.slow
 def test_lost_founders_start_no_second_cluster_after_a_recovery(settings):
     async def write(world):
         await world.start_all()
@@ -113,6 +116,7 @@ def test_lost_founders_start_no_second_cluster_after_a_recovery(settings):
     recovered.run(restart)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scenario", [extend_list, list_later_member])
 def test_refusal_of_an_earlier_release_prevents_a_second_cluster(settings, scenario, monkeypatch):
     def earlier(*arguments):
@@ -124,6 +128,7 @@ def test_refusal_of_an_earlier_release_prevents_a_second_cluster(settings, scena
     World(1, size=4, settings=settings).run(scenario)
 
 
+@pytest.mark.slow
 def test_cluster_begins_when_the_other_one_is_deleted(settings):
     async def scenario(world):
         await extend_list(world)
@@ -134,6 +139,7 @@ def test_cluster_begins_when_the_other_one_is_deleted(settings):
     World(1, settings=settings).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("minority", ["down", "silent", "empty with another list"])
 def test_cluster_begins_without_a_minority(settings, minority):
     async def scenario(world):
@@ -153,6 +159,7 @@ def test_cluster_begins_without_a_minority(settings, minority):
     World(1, settings=settings).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("id", "listed", "joins", "is_voter", "others"),
     [

@@ -8,6 +8,8 @@ import pytest
 from totora import ConfigurationError, DecodeFailed, evolved
 from totora.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 ORDER = "upgrade all readers of the log before any writer"
 
 

@@ -4,6 +4,8 @@ import pytest
 
 from tests.raft.node.simulated.networks import NETWORKS, Blobs, Writer, impair, run, started
 
+pytestmark = pytest.mark.slow
+
 BURSTS = {10: 500, 1_000: 200, 44_000: 12}
 """The number of entries of each size in a burst. The narrow network needs less than their timeout for them."""
 

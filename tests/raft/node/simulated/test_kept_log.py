@@ -90,6 +90,7 @@ HARM = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("settings", [BY_SIZE, UNTIL_TRIMMED], ids=["by size", "until trimmed"])
 @pytest.mark.parametrize("harm", HARM)
 def test_new_member_gets_the_kept_entries_after_a_snapshot_of_a_stopped_node_was_lost(settings, harm):
@@ -111,6 +112,7 @@ def test_new_member_gets_the_kept_entries_after_a_snapshot_of_a_stopped_node_was
     World(1, size=1, joiners=1, settings=settings).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("settings", [BY_SIZE, UNTIL_TRIMMED], ids=["by size", "until trimmed"])
 @pytest.mark.parametrize("offset", [0, 100, -1], ids=["magic", "summary", "end"])
 def test_node_does_not_start_if_its_oldest_snapshot_and_the_copy_are_damaged(settings, offset):
@@ -137,6 +139,7 @@ def test_node_does_not_start_if_its_oldest_snapshot_and_the_copy_are_damaged(set
     World(1, size=1, settings=settings).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("settings", [BY_SIZE, UNTIL_TRIMMED], ids=["by size", "until trimmed"])
 def test_node_reports_that_its_oldest_snapshot_and_the_copy_were_deleted(settings):
     async def scenario(world):
@@ -172,6 +175,7 @@ def test_node_reports_that_its_oldest_snapshot_and_the_copy_were_deleted(setting
     World(1, size=2, joiners=1, settings=settings).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("trimmed", "damaged"), [(0, 0), (20, 1), (20, -1)])
 def test_node_starts_with_a_damaged_snapshot_that_no_follower_needs(trimmed, damaged):
     async def scenario(world):
@@ -224,6 +228,7 @@ def test_large_append_is_kept_until_enough_follows_it():
     World(1, size=1, settings=BY_SIZE).run(scenario)
 
 
+@pytest.mark.slow
 def test_untrimmed_log_has_a_bounded_number_of_snapshots_and_shrinks_again():
     async def scenario(world):
         await world.start_all()
@@ -246,6 +251,7 @@ def test_untrimmed_log_has_a_bounded_number_of_snapshots_and_shrinks_again():
     World(1, size=1, settings=UNTIL_TRIMMED).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("through", ["node", "client"])
 @pytest.mark.parametrize("count", [1, 30])
 def test_watch_begins_at_the_oldest_entry_and_then_skips_nothing(through, count):

@@ -13,6 +13,8 @@ from totora.raft.core import replication
 from totora.sim.workloads.key_value import Command, Get, KeyValue, Put
 from totora.sim.world import Host, World
 
+pytestmark = pytest.mark.slow
+
 STATE_BYTES = 1_500_000
 KEYS = 200
 SETTINGS = Settings(snapshot_bytes=400_000, segment_bytes=256 << 10)
@@ -65,7 +67,6 @@ def test_node_joins_over_slow_link() -> None:
     assert 20 <= elapsed_s <= 40
 
 
-@pytest.mark.ci
 def test_node_joins_a_cluster_with_a_large_state(monkeypatch: pytest.MonkeyPatch) -> None:
     """State and messages are small, and the connection and the disk of the new node are slower by the same factor.
 

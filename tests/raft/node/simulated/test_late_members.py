@@ -9,6 +9,8 @@ from totora.raft.api import members as api
 from totora.raft.core.configuration import Wanted
 from totora.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 
 class Jobs:
     """A stored machine whose commands take time only on new members."""

@@ -35,6 +35,7 @@ async def leased(world: World) -> tuple[Host, Host]:
     return leader, next(host for host in world.hosts.values() if host is not leader)
 
 
+@pytest.mark.slow
 def test_leader_lease_read_is_local() -> None:
     """A read takes no time. Without `read=Leased()`, the leader confirms it with the other nodes."""
 
@@ -54,6 +55,7 @@ def test_leader_lease_read_is_local() -> None:
     play(scenario, machine=KeyValue, entry_type=Command)
 
 
+@pytest.mark.slow
 def test_follower_lease_read_contacts_only_leader() -> None:
     """All other nodes are stopped, and the leader answers until its lease ends."""
 
@@ -97,6 +99,7 @@ def test_client_uses_and_configures_lease() -> None:
     play(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lease_s", [0.1, 0.5, 0.9])
 def test_leader_that_dies_is_replaced_once_its_lease_is_over(lease_s: float) -> None:
     """The election does not begin earlier, and then takes as long as without leases."""
@@ -116,6 +119,7 @@ def test_leader_that_dies_is_replaced_once_its_lease_is_over(lease_s: float) -> 
     play(scenario)
 
 
+@pytest.mark.slow
 def test_lease_setting_survives_restart() -> None:
     async def scenario(world: World) -> None:
         await leased(world)

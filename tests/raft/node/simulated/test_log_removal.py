@@ -2,9 +2,13 @@
 
 from collections import Counter
 
+import pytest
+
 from totora.raft.storage.segment import number_of
 from totora.sim.workloads.key_value import Command, KeyValue, Put
 from totora.sim.world import SEGMENT_BYTES, World
+
+pytestmark = pytest.mark.slow
 
 FILES_MAX = 2
 

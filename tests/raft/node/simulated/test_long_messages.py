@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.machinery import probe
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from tests.raft.links.udp.datagrams import KINDS, example
 from tests.raft.node.simulated.networks import (
     NETWORKS,
@@ -29,6 +29,8 @@ from totora.raft.wire.frames import frame
 from totora.raft.wire.handshake import encode_handshake
 from totora.raft.wire.json_datagrams import DATAGRAM_BYTES_MAX, decode_datagram, encode_datagram
 from totora.sim.env.clock import MS, S
+
+pytestmark = pytest.mark.slow
 
 
 def warnings_of(world):
@@ -221,7 +223,6 @@ def test_follower_limits_what_it_forwards_and_keeps_the_rate_of_the_leader(throu
     run(scenario, segment_bytes=1 << 20, request_timeout_s=20)
 
 
-@pytest.mark.ci
 def test_distant_follower_writes_fast_if_near_nodes_form_the_majority():
     async def scenario(world):
         *near, far = await with_working_streams(world)
@@ -318,7 +319,7 @@ def test_stream_delivers_exactly_the_intact_messages_however_it_is_split(damage)
         observer.received = lambda id, each: (
             arrived.append(each) if id == hello.node_id else receive(id, each)
         )
-        for _ in range(by_level(quick=20, ci=300)):
+        for _ in range(sized(small=20, large=300)):
             messages = [example(rng.choice(KINDS), rng.randrange(1, 100)) for _ in range(2)]
             first, second = (encode_datagram(hello, True, each) for each in messages)
             data = frame(first)[0] + damaged(second)

@@ -78,6 +78,7 @@ class Appends:
         await self._task
 
 
+@pytest.mark.slow
 @BOTH
 def test_grow_replace_and_shrink_under_load(settings: Settings) -> None:
     """Every original member is replaced. No acknowledged entry is lost, and appends are never interrupted for long."""
@@ -108,6 +109,7 @@ def test_grow_replace_and_shrink_under_load(settings: Settings) -> None:
     play(scenario, size=1, joiners=9, settings=settings)
 
 
+@pytest.mark.slow
 @BOTH
 def test_node_that_was_added_serves_and_counts(settings: Settings) -> None:
     """The node answers requests, and the cluster works with it when another node is stopped."""
@@ -132,6 +134,7 @@ def test_node_that_was_added_serves_and_counts(settings: Settings) -> None:
     play(scenario, joiners=1, settings=settings)
 
 
+@pytest.mark.slow
 @BOTH
 def test_removed_node_reports_removal_and_does_not_disrupt(settings: Settings) -> None:
     """This also applies after a restart. The node can be added again."""
@@ -163,6 +166,7 @@ def test_removed_node_reports_removal_and_does_not_disrupt(settings: Settings) -
     play(scenario, settings=settings)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leads", [False, True])
 @pytest.mark.parametrize("dies", [False, True])
 def test_removed_node_opens_no_connections(leads: bool, dies: bool) -> None:
@@ -189,6 +193,7 @@ def test_removed_node_opens_no_connections(leads: bool, dies: bool) -> None:
     play(scenario)
 
 
+@pytest.mark.slow
 def test_returning_member_accepts_unknown_leader() -> None:
     """All other members were replaced in the meantime.
 
@@ -243,6 +248,7 @@ def test_wiped_node_is_removed_and_readded(settings: Settings) -> None:
     play(scenario, settings=settings)
 
 
+@pytest.mark.slow
 @BOTH
 def test_member_moves_to_another_address(settings: Settings) -> None:
     """The id and the data stay the same. Nodes that learn of the change later read the address from the log."""
@@ -338,6 +344,7 @@ def test_invalid_change_is_reported() -> None:
     play(scenario)
 
 
+@pytest.mark.slow
 def test_absent_node_stays_learner() -> None:
     """The error contains the reason and the remedy. The node can be promoted when it is running."""
 
@@ -360,6 +367,7 @@ def test_absent_node_stays_learner() -> None:
     play(scenario, joiners=1)
 
 
+@pytest.mark.slow
 def test_removing_absent_node_cancels_change() -> None:
     """Any node accepts the removal. The client that added the node gets an error, and the next change need not wait."""
 
@@ -378,6 +386,7 @@ def test_removing_absent_node_cancels_change() -> None:
     play(scenario, joiners=2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_removal_across_leader_change_keeps_quorum(seed: int) -> None:
     """The leader crashes while a follower is about to be removed.
@@ -420,6 +429,7 @@ def test_change_survives_leader_failure() -> None:
     play(scenario, joiners=1)
 
 
+@pytest.mark.slow
 def test_client_changes_the_members_through_any_node() -> None:
     """The client skips nodes that are down, also during a change."""
 
@@ -458,6 +468,7 @@ def test_wrong_advertised_address_falls_back() -> None:
     play(scenario)
 
 
+@pytest.mark.slow
 def test_cluster_that_was_rescued_grows_again() -> None:
     """The new nodes receive a log that begins in the original cluster. They accept it as the log of the rescued cluster."""
 
@@ -482,6 +493,7 @@ def test_cluster_that_was_rescued_grows_again() -> None:
     play(scenario, joiners=2, settings=Settings(segment_bytes=256 << 10))
 
 
+@pytest.mark.slow
 @BOTH
 @pytest.mark.parametrize("entrance", ["leader", "follower", "client"])
 def test_change_in_effect_has_its_own_error_or_succeeds(entrance: str, settings: Settings) -> None:
@@ -519,6 +531,7 @@ def test_change_in_effect_has_its_own_error_or_succeeds(entrance: str, settings:
     play(scenario, joiners=2, settings=settings)
 
 
+@pytest.mark.slow
 def test_only_what_is_as_requested_counts_as_in_effect() -> None:
     """Node 4 never starts, so it is catching up. That does not concern a request for another member."""
 
@@ -573,6 +586,7 @@ def test_change_that_is_only_appended_is_not_in_effect() -> None:
     play(scenario, joiners=1)
 
 
+@pytest.mark.slow
 @BOTH
 @pytest.mark.parametrize("leads", [False, True])
 def test_demoted_member_serves_and_stays_a_learner(leads: bool, settings: Settings) -> None:
@@ -596,6 +610,7 @@ def test_demoted_member_serves_and_stays_a_learner(leads: bool, settings: Settin
     play(scenario, settings=settings)
 
 
+@pytest.mark.slow
 @BOTH
 @pytest.mark.parametrize("seed", range(2))
 def test_members_that_catch_up_together_cause_no_warning(settings: Settings, seed: int) -> None:

@@ -10,6 +10,8 @@ from tests.raft.node.simulated.networks import NETWORKS, Writer, impair, run, st
 from totora import LogMismatch, RaftError
 from totora.sim.env.clock import S
 
+pytestmark = pytest.mark.slow
+
 
 def paced(host):
     probe.runtime(host.running).pace_proposals()
@@ -59,7 +61,6 @@ def test_producers_share_the_slowest_links(producers, bytes_per_s):
     run(scenario, "tcp")
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(
     ("bytes_per_s", "size_bytes", "timeout_s"), [(30_000, 4_000, 5), (150_000, 8_000, 1)]
 )
@@ -141,7 +142,6 @@ def test_whole_backlog_fails_within_a_timeout_after_the_quorum_is_lost(transport
     run(scenario, transport)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("outages_s", [[7], [16], [1.5] * 6], ids=["long", "longer", "repeated"])
 @pytest.mark.parametrize("cut_off", ["all", "sender"])
 @pytest.mark.parametrize("at", [0, 1], ids=["leader", "follower"])

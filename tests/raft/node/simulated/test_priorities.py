@@ -6,9 +6,12 @@ from __future__ import annotations
 
 import pytest
 
+from tests.machinery.marks import marked
 from totora.config import Settings
 from totora.sim.simulation import Plan, Simulation
 from totora.sim.world import World
+
+pytestmark = pytest.mark.slow
 
 TCP = Settings(segment_bytes=64 << 10)
 UDP = Settings(segment_bytes=64 << 10, transport="udp")
@@ -32,8 +35,7 @@ def test_preferred_member_takes_over_again_after_a_restart(settings: Settings) -
     World(1, settings=settings).run(scenario)
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", marked(range(8), release_from=1))
 @pytest.mark.parametrize("workload", ["log", "kv"])
 def test_random_runs_with_preferred_members_break_nothing(workload: str, seed: int) -> None:
     """Members with higher ids have higher priorities."""

@@ -7,8 +7,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.marks import marked
 from totora.sim.simulation import Plan, Report, simulate
+
+pytestmark = pytest.mark.slow
 
 FOUND_ELSEWHERE = (
     Plan(seed=1092, workload="kv", rate_per_s=15),
@@ -37,7 +39,7 @@ def play(**plan: Any) -> Report:
     return report
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=3, ci=12)))
+@pytest.mark.parametrize("seed", marked(range(12), release_from=2))
 def test_every_property_holds(seed: int) -> None:
     report = play(seed=seed)
     assert report.simulated_s > 60
@@ -45,8 +47,6 @@ def test_every_property_holds(seed: int) -> None:
     assert report.committed > 0
 
 
-@pytest.mark.ci
-@pytest.mark.regression
 @pytest.mark.parametrize(
     "plan",
     FOUND_ELSEWHERE,
@@ -57,7 +57,6 @@ def test_regression_plans(plan: Plan) -> None:
     assert report.violation is None, describe(report)
 
 
-@pytest.mark.ci
 def test_plan_determines_run() -> None:
     """Another run of the same plan gives the same report."""
     first, again = (msgspec.to_builtins(simulate(Plan(seed=5, seconds=10))) for _ in range(2))

@@ -8,7 +8,7 @@ from typing import Final
 
 import pytest
 
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from totora import NodeId
 from totora.sim import Cluster
 
@@ -36,6 +36,7 @@ def outage_s(distances_s: dict[tuple[NodeId, NodeId], float], seed: int) -> floa
         return cluster.now - began
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "distances_s",
     [even(3, 0.075), even(5, 0.075), DISTANCES_S],
@@ -44,7 +45,7 @@ def outage_s(distances_s: dict[tuple[NodeId, NodeId], float], seed: int) -> floa
 def test_failover_with_high_latency(
     distances_s: dict[tuple[NodeId, NodeId], float],
 ) -> None:
-    outages_s = [outage_s(distances_s, seed) for seed in range(by_level(quick=4, ci=40))]
+    outages_s = [outage_s(distances_s, seed) for seed in range(sized(small=4, large=40))]
     assert statistics.median(outages_s) <= MEDIAN_S
     assert max(outages_s) <= WORST_S
 

@@ -39,6 +39,7 @@ async def restart_while_joining(world, host):
         await host.start()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("snapshot_bytes", [None, 1_500])
 @pytest.mark.parametrize("was_recorded", [False, True])

@@ -92,8 +92,6 @@ RESETS = {
     "at the follower": lambda scene: scene.time_out(scene.follower, scene.leader),
 }
 
-RESET_CASES = [pytest.param(each, marks=() if each == "at the leader" else pytest.mark.ci) for each in RESETS]
-
 
 def run(scenario):
     async def main(world):
@@ -125,8 +123,9 @@ async def outcome_despite(reset, scene, request, moment_s):
     return await future
 
 
-@pytest.mark.parametrize("third_node", ["up", pytest.param("down", marks=pytest.mark.ci)])
-@pytest.mark.parametrize("reset", RESET_CASES)
+@pytest.mark.slow
+@pytest.mark.parametrize("third_node", ["up", "down"])
+@pytest.mark.parametrize("reset", RESETS)
 @pytest.mark.parametrize("kind", REQUESTS)
 def test_request_ends_soon_after_a_reset(kind, reset, third_node):
     """Either node may be the last whose connections are ready. Without the third node, each commit needs the follower."""
@@ -143,7 +142,8 @@ def test_request_ends_soon_after_a_reset(kind, reset, third_node):
     run(scenario)
 
 
-@pytest.mark.parametrize("reset", RESET_CASES)
+@pytest.mark.slow
+@pytest.mark.parametrize("reset", RESETS)
 @pytest.mark.parametrize("moment_s", MOMENTS_S[:3])
 @pytest.mark.parametrize("is_named", [True, False])
 def test_repeated_transfer_reports_its_success(is_named, moment_s, reset):
@@ -161,6 +161,7 @@ def test_repeated_transfer_reports_its_success(is_named, moment_s, reset):
     run(scenario)
 
 
+@pytest.mark.slow
 def test_messages_that_wait_for_a_handshake_are_limited(monkeypatch):
     async def scenario(scene):
         monkeypatch.setattr("totora.raft.links.streams.BUFFERED_BYTES_MAX", 1_000)
@@ -193,6 +194,7 @@ def test_both_nodes_report_a_replaced_connection_as_a_new_link(role, noticed_by)
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("role", "is_replaced"), [("control", False), ("control", True), ("bulk", False)])
 def test_loss_of_one_inbound_connection_is_noticed(role, is_replaced):
     """The peer does not connect again. An earlier connection that still looks open must not hide the loss."""

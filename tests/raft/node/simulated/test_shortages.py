@@ -11,6 +11,8 @@ from totora.raft.core import log
 from totora.sim.workloads.key_value import Put
 from totora.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = Settings(segment_bytes=64 << 10, snapshot_bytes=256 << 10)
 
 

@@ -9,6 +9,8 @@ from tests.raft.node.simulated.networks import Blobs, block_tcp, record_datagram
 from totora import Client, Settings
 from totora.sim.world import SEGMENT_BYTES, World
 
+pytestmark = pytest.mark.slow
+
 BYTE_NS = 800
 """10 Mbit/s."""
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from tests.machinery import probe
-from tests.machinery.levels import by_level
+from tests.machinery.sizes import sized
 from totora.config import Settings
 from totora.raft.core import versions
 from totora.raft.core.messages import HealthReport
@@ -13,6 +13,8 @@ from totora.raft.node.health.delays import CALL_NAMES_MAX
 from totora.sim import Cluster
 from totora.sim.env.gate import Gate
 from totora.sim.world import World
+
+pytestmark = pytest.mark.slow
 
 
 async def block(hosts, seconds, each_s=0.3):
@@ -61,7 +63,7 @@ def samples(host, name):
     return {label: sample.value for sample in metric.samples for label in sample.labels.values()}
 
 
-@pytest.mark.parametrize("transport", by_level(quick=["tcp"], ci=["tcp", "udp"]))
+@pytest.mark.parametrize("transport", ["tcp", "udp"])
 @pytest.mark.parametrize("part", ["event_loop", "disk"])
 @pytest.mark.parametrize(
     ("slow", "leaders"),
@@ -109,13 +111,12 @@ def test_no_flapping_if_every_leader_becomes_slow(priority):
         world.hosts[1].priority = priority
         hosts = await started(world)
         term = hosts[0].raft.current_term
-        await block(lambda: [host for host in hosts if host.role == "leader"], by_level(quick=45, ci=280))
+        await block(lambda: [host for host in hosts if host.role == "leader"], sized(small=45, large=280))
         assert world.leader().raft.current_term == term + 2
 
     World(1).run(scenario)
 
 
-@pytest.mark.ci
 def test_preferred_member_returns_after_a_penalty_that_doubles():
     async def scenario(world):
         world.hosts[1].priority = 5

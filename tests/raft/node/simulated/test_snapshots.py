@@ -27,6 +27,7 @@ def snapshots_of(host: Host) -> list[str]:
     return [name for name in host.disk.list() if name.endswith(".snapshot")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("transport", ["tcp", "udp"])
 def test_lagging_node_catches_up_after_compaction(transport: Any) -> None:
     """The node gets the leader's snapshot and the entries after it.
@@ -67,6 +68,7 @@ def test_lagging_node_catches_up_after_compaction(transport: Any) -> None:
     play(scenario, settings)
 
 
+@pytest.mark.slow
 def test_restart_begins_with_the_snapshot() -> None:
     """Only the entries after the snapshot are applied again. The results of earlier commands are not needed."""
     applied: list[int] = []
@@ -98,6 +100,7 @@ def test_restart_begins_with_the_snapshot() -> None:
     play(scenario, size=1, machine=machine)
 
 
+@pytest.mark.slow
 def test_interrupted_transfer_resumes() -> None:
     """The link breaks repeatedly. Hardly any piece is sent more than once."""
     chunks: list[int] = []
@@ -140,6 +143,7 @@ def test_interrupted_transfer_resumes() -> None:
     play(scenario, Settings(segment_bytes=64 << 10, snapshot_bytes=1 << 20, snapshot_rate_bytes=4 << 20))
 
 
+@pytest.mark.slow
 def test_transfer_resumes_with_new_leader() -> None:
     """The next leader has the same file, because the marks for snapshots are in the log."""
 
@@ -177,6 +181,7 @@ def test_transfer_resumes_with_new_leader() -> None:
     play(scenario, Settings(segment_bytes=64 << 10, snapshot_bytes=1 << 20, snapshot_rate_bytes=256 << 10))
 
 
+@pytest.mark.slow
 def test_older_snapshot_serves_if_the_newest_is_damaged() -> None:
     """The log after the older snapshot was kept, so no data is lost. The node reports the damage."""
 
@@ -200,6 +205,7 @@ def test_older_snapshot_serves_if_the_newest_is_damaged() -> None:
     play(scenario)
 
 
+@pytest.mark.slow
 def test_no_space_for_snapshot_stops_no_node() -> None:
     """The log continues to work, and at the next mark there may be enough space."""
 
@@ -219,6 +225,7 @@ def test_no_space_for_snapshot_stops_no_node() -> None:
     play(scenario, Settings(segment_bytes=1 << 20, snapshot_bytes=8 << 10), size=1)
 
 
+@pytest.mark.slow
 def test_machine_that_gives_no_snapshots_keeps_its_log() -> None:
     """A machine that cannot restore a snapshot raises an error and does not continue with an incomplete state."""
 
@@ -252,6 +259,7 @@ def test_machine_that_gives_no_snapshots_keeps_its_log() -> None:
     play(scenario, size=1, machine=Plain)
 
 
+@pytest.mark.slow
 def test_generator_snapshot_is_point_in_time() -> None:
     """A generator function does not run when it is called.
 
@@ -300,6 +308,7 @@ def test_generator_snapshot_is_point_in_time() -> None:
     play(scenario, size=1, machine=Lazy)
 
 
+@pytest.mark.slow
 def test_unserializable_machine_is_reported() -> None:
     """An error in `snapshot` only prevents this snapshot. An error in `restore` stops the node."""
 
@@ -318,6 +327,7 @@ def test_unserializable_machine_is_reported() -> None:
     play(scenario, size=1, machine=Broken)
 
 
+@pytest.mark.slow
 def test_plain_log_is_optionally_compacted() -> None:
     """The log keeps at least the requested amount.
 
@@ -352,6 +362,7 @@ def test_plain_log_is_optionally_compacted() -> None:
     play(scenario, machine=lambda: None, entry_type=str)
 
 
+@pytest.mark.slow
 def test_calls_across_an_installation_get_an_outcome() -> None:
     """The command is in the snapshot, so it took effect, but this node does not know its result.
 

@@ -10,7 +10,7 @@ from tests.machinery import probe
 from totora import ChangeFailed, Settings
 from totora.sim import Cluster
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 KIB = 1024
 SMALL = Settings(snapshot_bytes=128 * KIB, segment_bytes=64 * KIB, heartbeat_s=0.25)

@@ -31,6 +31,8 @@ from tests.raft.storage.power_failures import live_through_power_failures
 from totora.sim.env.disk import MemoryDisk, MemoryFile
 from totora.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 STORAGE = Path(totora.raft.storage.__file__).parent
 KNOWN_LIVES = (0, 1, 9, 24, 81)
 """Seeds of random runs that detected a missing sync before. They make the search fast in most cases."""

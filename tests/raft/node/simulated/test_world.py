@@ -20,6 +20,8 @@ from totora.errors import LogMismatch, OutcomeUnknown, RaftError, StorageError, 
 from totora.raft.core.configuration import Configuration, Member
 from totora.sim.world import Host, World, read_all
 
+pytestmark = pytest.mark.slow
+
 R = TypeVar("R")
 ROOT = Path(__file__).parents[4]
 

@@ -16,6 +16,8 @@ from tests.cli.shell import totora
 from totora import Client, NodeStatus
 from totora.sqlite import SqlDatabase
 
+pytestmark = pytest.mark.slow
+
 PROGRAM = sys.executable, "-m", "tests.sqlite.connections.local.programs"
 HOSTS = {1, 2, 3}
 WORKER = 10
@@ -132,7 +134,6 @@ FAULTS = {
 }
 
 
-@pytest.mark.ci
 @pytest.mark.alone
 @pytest.mark.parametrize("role", FAULTS)
 def test_history_of_local_reads_keeps_the_guarantees(role, tmp_path):

@@ -3,9 +3,8 @@
 import pytest
 
 from tests.cli.shell import python
-from tests.machinery.levels import by_level
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 
 def run(*arguments):
@@ -13,12 +12,12 @@ def run(*arguments):
     assert ended.code == 0, ended.err
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=2)))
+@pytest.mark.parametrize("seed", range(2))
 def test_block_that_succeeds_with_a_file_succeeds_with_local_reads(seed, tmp_path):
     run("compare", tmp_path, seed)
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=2)))
+@pytest.mark.parametrize("seed", range(2))
 def test_request_that_succeeds_beside_a_block_with_a_file_succeeds_with_local_reads(seed, tmp_path):
     run("compare_others", tmp_path, seed)
 

@@ -13,7 +13,7 @@ from support.processes import Processes
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import TOTORA, totora
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.slow
 
 SERVERS = {
     "gunicorn": "--id 1 --nodes 1={host}:{node} -- {python} -m gunicorn --preload --threads 2 -b {host}:{port} {web}:wsgi",
