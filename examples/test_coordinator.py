@@ -1,0 +1,41 @@
+"""Tests the coordinator in the simulator: `python -m pytest examples/test_coordinator.py`."""
+
+import pytest
+
+from examples.coordinator import Assign, Coordinator, Member, Renew, ShardsOf, assign_shards, changes
+from totora.sim import Cluster
+
+
+@pytest.mark.simulate(machine=Coordinator, seeds=3)
+def test_shards_move_although_the_leader_fails(cluster: Cluster) -> None:
+    for id in cluster.ids:
+        cluster.spawn(assign_shards, at=id)
+    for worker in "ann", "bob", "eve":
+        cluster.apply(Renew(worker))
+    assert cluster.advance(1).query(ShardsOf("ann")) == [0, 1]
+
+    cluster.kill(cluster.leader())
+    for _ in range(5):  # Ann no longer renews her lease.
+        cluster.advance(3).apply(Renew("bob"))
+        cluster.apply(Renew("eve"))
+    assert cluster.query(ShardsOf("eve")) == [0, 1]
+    assert cluster.query(ShardsOf("bob")) == [2, 3]
+
+
+@pytest.mark.simulate(machine=Coordinator, seeds=1)
+def test_former_leader_assigns_nothing(cluster: Cluster) -> None:
+    cluster.apply(Renew("ann"))
+    assert cluster.apply(Assign(0, "ann", token=7)) == [0]
+    assert cluster.apply(Assign(1, "ann", token=6)) == [0]
+
+
+@pytest.mark.simulate(machine=Coordinator, seeds=3)
+def test_stream_shows_an_expiry_and_ends_in_a_partition(cluster: Cluster) -> None:
+    async def read(node: Member) -> list[str]:
+        return [event.strip() async for event in changes(node, "ann") if "data" in event]
+
+    cluster.apply(Renew("ann"))
+    reading = cluster.spawn(read, at=1)
+    cluster.advance(1).apply(Assign(0, "ann", token=1))
+    cluster.advance(12).partition({1})
+    assert reading.result() == ["data: []", "data: [0]", "data: []", "event: failed\ndata: Unavailable"]
