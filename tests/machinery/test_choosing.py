@@ -81,10 +81,11 @@ def test_invalid_share_is_refused(project, share):
     assert "like 3/12" in run_pytest(project, f"--share={share}", code=pytest.ExitCode.USAGE_ERROR)
 
 
-def test_marked_file_is_not_imported_unless_its_mark_has_a_condition(project):
+def test_only_a_file_that_is_certainly_marked_is_not_imported(project):
     (project / "tests/test_marked.py").write_text(MARKED_FILE + "assert False")
     (project / "tests/test_maybe.py").write_text(MARKED_FILE.replace(".slow", ".slow if False else []"))
-    assert passed(project) == {"rows[a]", "file"}
+    (project / "tests/test_text.py").write_text(f'TEXT = """{MARKED_FILE}"""\ndef test_text(): pass')
+    assert passed(project) == {"rows[a]", "file", "text"}
 
 
 LACKING = """

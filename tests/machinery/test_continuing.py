@@ -18,7 +18,7 @@ from tests.machinery.sample_project import create_project
 SAMPLE = """
 import os, time, pytest
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.slow
 
 def fault(name): return name in os.environ["FAULTS"].split()
 
@@ -175,7 +175,7 @@ def test_saved_output_and_files_of_an_editor_are_no_changes(project):
 @pytest.mark.release
 def test_run_does_not_succeed_without_its_tests(project):
     assert "tests/missing" in project.run("ONLY=tests/some tests/missing", succeeds=False)
-    assert "no tests ran" in project.run("ONLY=tests/released", succeeds=False)
+    assert "no tests ran" in project.run("ONLY=tests/machinery", succeeds=False)
     (project.folder / "tests/test_other.py").write_text("import pytest; pytest.importorskip('missing')")
     for wish in "CONTINUE=0", "CONTINUE=1":
         assert "make test-parallel: FAILED" in project.run(wish, succeeds=False)
