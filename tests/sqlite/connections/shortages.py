@@ -22,6 +22,8 @@ from support.ports import free_addresses
 from support.settling import settled_leader
 from support.waiting import HANG_S, eventually_in_thread
 from totora import Client, Node, RaftError, Settings
+from totora.raft.client.diagnosis import diagnose
+from totora.raft.node.health.space import LOW_SAMPLES
 from totora.sqlite import SqlDatabase
 from totora.sqlite.disk import temporary_files
 
@@ -237,6 +239,24 @@ class Cluster(ExitStack):
         assert str(leader.disk) in error
         repeat_until_done(update)
         assert self.leader() is not leader
+
+    def leader_cannot_sort(self, _):
+        """Small writes need no temporary file, so only reads fail."""
+        leader, sort, client = self.leader(), partial(self.writer.sql, SORT), self.writer.client
+
+        def reports():
+            return [line for line in diagnose(client.wait(client.statuses)) if "temporary directory" in line]
+
+        leave_free(leader.system, 0)
+        (line,) = eventually_in_thread("the status has the fault", reports, every_s=0.3)
+        assert str(leader.temporary) in line
+        threading.Event().wait(LOW_SAMPLES + 3)
+        assert self.leader() is leader, "a directory that nothing needs is no reason for a handover"
+        assert str(leader.temporary) in error_of(sort)
+        eventually_in_thread("another node leads", lambda: self.leader() is not leader, every_s=0.3)
+        repeat_until_done(sort)
+        leave_free(leader.system, 30 * MIB)
+        eventually_in_thread("the fault ends", lambda: not reports(), every_s=0.3)
 
     def followers_lack_temporary_space(self, free_mib):
         """The statement fills the directory, and frees it again when it fails."""

@@ -66,3 +66,8 @@ def test_leader_with_a_full_temporary_directory_hands_over_and_keeps_running(lac
 @pytest.mark.parametrize("free_mib", ["1", "18"])
 def test_follower_repeats_an_entry_that_exceeds_its_temporary_directory(free_mib, tmp_path):
     play("followers_lack_temporary_space", tmp_path, "sql", free_mib)
+
+
+@pytest.mark.slow
+def test_full_temporary_directory_is_reported_and_a_failed_read_causes_a_handover(tmp_path):
+    play("leader_cannot_sort", tmp_path, "sql", "")
