@@ -29,6 +29,7 @@
 - `platforms`: which operating system this is, and the refusal of what Windows cannot do.
 - `process_identity`: tells a process from those that it was forked from.
 - `processes`: how signals reach child processes, or are kept from them.
+- `range_sync`: syncs a part of a file.
 - `rate_limit`: limits how often a repeated event is logged.
 - `readers`: `add_reader` and `remove_reader` for every event loop.
 - `real`: the real ports of a node: network, disk, clock, random numbers and threads.
