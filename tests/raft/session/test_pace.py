@@ -7,6 +7,7 @@ from totora.errors import LogMismatch, OutcomeUnknown
 from totora.raft.session.pace import GROWTH_MAX, VALID_NS, WINDOW_BYTES_MAX, WINDOW_BYTES_MIN, Pace
 
 TIMEOUT_NS = 6_000_000_000
+SAFE_BYTES = 3 * WINDOW_BYTES_MIN
 FAST_NS = 3_000_000
 TARGET_NS = FAST_NS + (TIMEOUT_NS - FAST_NS) // 3
 
@@ -42,15 +43,15 @@ def test_slow_commit_shrinks_the_window_in_proportion(grown):
 def test_small_commit_keeps_the_window_only_while_that_is_justified(grown):
     assert grown.commit(FAST_NS, 10) == WINDOW_BYTES_MAX
     grown.now += VALID_NS
-    assert grown.commit(FAST_NS, 10) == WINDOW_BYTES_MIN
+    assert grown.commit(FAST_NS, 10) == SAFE_BYTES
 
 
-def test_pause_or_new_leader_resets_the_window(grown):
+def test_pause_shrinks_the_window_and_a_new_leader_resets_it(grown):
     grown.out()
     assert grown.pace.window_bytes == WINDOW_BYTES_MAX
     grown.now += VALID_NS + 1
     grown.out()
-    assert grown.pace.window_bytes == WINDOW_BYTES_MIN
+    assert grown.pace.window_bytes == SAFE_BYTES
     grown.commit(FAST_NS)
     grown.proposals.leader_changed()
     assert grown.pace.window_bytes == WINDOW_BYTES_MIN

@@ -172,3 +172,33 @@ def test_steady_sender_recovers_after_an_outage(transport, at, cut_off, outages_
         assert not [each for (each,) in outcomes[-70:] if isinstance(each, RaftError)]
 
     run(scenario, transport, segment_bytes=1 << 24)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("pause_s", "small_writes"), [(2, 0), (2, 1), (400, 0)])
+def test_later_burst_needs_two_syncs(pause_s, small_writes):
+    async def scenario(world):
+        hosts = await started(world)
+        for host in hosts:
+            host.writer.delay_ns = (S // 5,) * 2
+        writer = Writer(world, paced(hosts[0]), 1_000)
+        await writer.write(200)
+        for count in small_writes, 200:
+            await world.sleep(pause_s / 2 + 1)
+            await writer.write(count)
+        assert writer.seconds[-1] < 0.5
+
+    run(scenario, "tcp", segment_bytes=1 << 24)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("producers", "bytes_per_s"), [(1, 17_000), (3, 60_000)])
+def test_window_after_a_pause_suits_the_slowest_links(producers, bytes_per_s):
+    async def scenario(world):
+        writers = [Writer(world, paced(host), 1_000) for host in (await started(world))[-producers:]]
+        await asyncio.gather(*(each.write(300) for each in writers))
+        await world.sleep(2)
+        impair(world, bytes_per_s=bytes_per_s)
+        await asyncio.gather(*(each.write(300) for each in writers))
+
+    run(scenario, "tcp", segment_bytes=1 << 24)
