@@ -54,3 +54,11 @@ def test_directory_named_tilde_is_used_with_a_warning(tmp_path, monkeypatch) -> 
         node = Node(1, free_addresses(1), entry_type=str, data_dir="~/raft")
     with node:
         assert any((tmp_path / "~" / "raft").iterdir())
+
+
+def test_empty_path_means_the_current_directory_with_a_warning(tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    with pytest.warns(RuntimeWarning, match="data_dir is an empty string"):
+        node = Node(1, free_addresses(1), entry_type=str, data_dir="")
+    with node:
+        assert (tmp_path / "IDENTITY").exists()

@@ -102,7 +102,8 @@ def node_options(command: Callable[..., None]) -> Callable[..., None]:
             discovery_options,
             click.option(
                 "--data",
-                type=OutputPath(path_type=Path),
+                # The node's own error for a directory that it cannot read also has the remedy.
+                type=OutputPath(path_type=Path, readable=False),
                 metavar="DIRECTORY",
                 help="Data directory, created if necessary. Without it, node and serve keep the log only in memory.",
             ),

@@ -50,6 +50,11 @@ RESTORE_FILE: Final = "restore the file from a copy of this directory"
 REPLACE_NODE: Final = "replace this node by a new one; an older copy lacks votes or entries"
 """The advice for damage at the end of the log, where a vote or an acknowledged entry may have been lost."""
 
+ALLOW_ACCESS: Final = (
+    "let this user write there (if totora has run as root, give the files back with chown -R)"
+)
+"""The advice if the access to a file is denied."""
+
 _FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 _NO_DESCRIPTOR: Final = (errno.EMFILE, errno.ENFILE)
 
@@ -83,6 +88,8 @@ def storage_error(
         why = f"no space left: free at least {need_bytes:,} bytes there"
     elif error.errno in _NO_DESCRIPTOR:
         why = "no file descriptor is left: allow more open files (ulimit -n)"
+    elif error.errno == errno.EACCES:
+        why, ends = f"{error.strerror}: {ALLOW_ACCESS}", True
     else:
         why, ends = f"{error.strerror or error}: check the disk", True
     if ends:
