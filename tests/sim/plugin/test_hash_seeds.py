@@ -236,3 +236,24 @@ def test_endless_second_run_fails_its_test(run):
     result = run("from totora.sim.plugin import hash_seeds\nhash_seeds.HANG_S = 0\n" + CORRECT)
     assert result.ret == pytest.ExitCode.TESTS_FAILED
     assert "does not end within 0 s" in printed(result)
+
+
+EDITOR = """
+collected_tests_so_far = {}()
+
+def pytest_report_teststatus(report):
+    if report.when == "call" and report.nodeid not in collected_tests_so_far:
+        collected_tests_so_far.{}(report.nodeid)
+        with open("results", "a") as results:
+            print(report.outcome, file=results)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("collection", [("list", "append"), ("set", "add")], ids=["list", "set"])
+def test_failure_is_the_last_result_that_vs_code_gets(run, pytester, collection):
+    """Like this stand-in, its plugin sends only a test's first result. The summary of -rA repeats all results."""
+    pytester.makepyfile(vscode_pytest=EDITOR.format(*collection))
+    pytester.syspathinsert()
+    run(WRONG + WRONG.replace("TestHash", "TestOther"), "-p", "vscode_pytest", "-rA")
+    assert (pytester.path / "results").read_text().split() == ["passed", "passed", "failed", "failed"]
