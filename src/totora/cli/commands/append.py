@@ -10,6 +10,7 @@ import os
 import sys
 import time
 from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, TypeAlias
@@ -24,7 +25,7 @@ from ..support.append_view import Display, display_for
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
 from ..support.lines import Splitter
-from ..support.running import new_client, run, why_failed
+from ..support.running import explaining_wait, new_client, run, why_failed
 from ..support.text import count, to_json, why
 
 GROUP_LINES: Final = 256
@@ -59,7 +60,9 @@ def append(options: ClusterOptions, file: str) -> None:
     """
     source = sys.stdin.fileno() if file == "-" else os.open(file, os.O_RDONLY | BINARY)
     try:
-        with display_for(source, quiet=options.as_json) as display:
+        display = display_for(source, quiet=options.as_json)
+        # The displays for a terminal explain a wait themselves.
+        with display, explaining_wait(options) if type(display) is Display else nullcontext():
             appending = _Appending(Source(source, file), options, display)
             try:
                 # uvloop would make the descriptor of the source non-blocking, also for other processes that share the terminal.

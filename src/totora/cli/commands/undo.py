@@ -30,7 +30,7 @@ from ..support.exits import Failed
 from ..support.options import INDEX
 from ..support.points import backup_option, point_option
 from ..support.progress import Progress
-from ..support.running import new_client, run, why_failed
+from ..support.running import explaining_wait, new_client, run, why_failed
 from ..support.text import count, escape
 from ..support.user_code import import_named, objects_in, objects_option
 
@@ -194,7 +194,8 @@ def undo(
 
     try:
         with new_plan(whole.program.records.sources()) as plan:
-            later = run(lambda: reading(plan), "in order", account, use_uvloop=False)
+            with explaining_wait(options):
+                later = run(lambda: reading(plan), "in order", account, use_uvloop=False)
             former = FormerValues(plan)
             former.find(whole, options, backup)
             run(lambda: undoing(plan, later, former), "in order", account, use_uvloop=False)

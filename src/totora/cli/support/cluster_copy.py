@@ -25,7 +25,7 @@ from ...types import Address, NodeId, NodeStatus, format_address
 from .cluster_options import ClusterOptions
 from .exits import Failed
 from .progress import Progress, mebibytes
-from .running import new_client, run, why_failed
+from .running import explaining_wait, new_client, run, why_failed
 
 PROGRESS_EVERY_NS: Final = 5_000_000_000
 """How often the command says that a node is still saving its state."""
@@ -97,7 +97,8 @@ async def copy_cluster(
             )
 
     try:
-        return await copy_from(ids)
+        with explaining_wait(options):
+            return await copy_from(ids)
     except Unconfirmed as error:
         raise Failed(
             f"no two members are known to have the same data, so nothing was copied: {error.why}. "
