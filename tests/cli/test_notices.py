@@ -24,17 +24,18 @@ def next_error(process, timeout_s=HANG_S):
     [
         ("serve", ["compare", "members remove 3", "backup {}/backup", "export -", "state"]),
         ("node", ["log", "append {}/lines"]),
+        ("run", ["sql SELECT(1)"]),
     ],
-    ids=["serve", "node"],
+    ids=["serve", "node", "run"],
 )
 def test_waiting_commands_say_that_there_is_no_leader(tmp_path, node, commands):
     (tmp_path / "lines").write_text("a\n")
-    cluster = Cluster(tmp_path, command=node)
+    cluster = Cluster(tmp_path, options=["totora.sqlite.default:service"] * (node == "run"), command=node)
     with ExitStack() as stack:
         stack.callback(cluster.abandon)
         cluster.start(1)
         eventually_in_thread("the node answers", cluster.statuses)
-        variables = {"TOTORA_NODES": cluster.node_list}
+        variables = {"TOTORA_NODES": cluster.node_list, "TMPDIR": str(tmp_path)}
         processes = {
             each: stack.enter_context(started(*each.format(tmp_path).split(), "--timeout=600", **variables))
             for each in commands
