@@ -43,7 +43,7 @@ before a user's module can patch anything, and they pass on the limits and signa
 class NewInterpreters:
     """Decides which programs get a new interpreter. It shows missing imports, and how a process ends.
 
-    At small sizes, tests marked `slow` or `release` fork nothing, and others fork everything. `LARGE=1` forks only
+    The tests of `make test` fork everything. Those marked `slow` or `release`, and all with `LARGE=1`, fork only
     a command of totora that an earlier test of this process has run with the same options. A repetition within one
     test does not count, because the fork could overtake the first start. Marked tests never fork a command
     with a word of `START_MATTERS`.
@@ -59,8 +59,8 @@ class NewInterpreters:
         self._is_marked = is_marked
 
     def is_needed(self, words: Sequence[str]) -> bool:
-        if not is_large():
-            return self._is_marked
+        if not is_large() and not self._is_marked:
+            return False
         without_values = (word.partition("=")[0] for word in words)
         names = tuple(word for word in without_values if re.fullmatch(r"[a-z._-]+", word))
         is_command = names[:3] == ("-m", "support.long_timeouts", "totora")

@@ -1,4 +1,4 @@
-"""The amount of data and work within a test. It is small, unless `LARGE=1` is set, as in CI and `make test-all`.
+"""The amount of data and work within a test. It is small, unless `LARGE=1` is set, as by `make test-all`.
 
 A size never decides which cases exist or run. Only marks do.
 """

@@ -7,7 +7,7 @@ import pytest
 from tests.machinery.programs import Program
 from tests.machinery.sample_project import create_project
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.slow
 
 SAMPLE = """
 import pytest
@@ -68,6 +68,7 @@ def test_command_line_chooses_by_marks(project, words, expected):
     assert passed(project, *words) == set(expected.split())
 
 
+@pytest.mark.required
 def test_each_marked_case_is_in_one_share_which_new_cases_do_not_change(project):
     (project / "tests/test_sample.py").write_text(SAMPLE.replace('"abc"', "range(30)"))
     shares = [passed(project, f"--share={number}/3") for number in (1, 2, 3)]
@@ -79,6 +80,11 @@ def test_each_marked_case_is_in_one_share_which_new_cases_do_not_change(project)
 @pytest.mark.parametrize("share", ["", "3", "0/3", "4/3"])
 def test_invalid_share_is_refused(project, share):
     assert "like 3/12" in run_pytest(project, f"--share={share}", code=pytest.ExitCode.USAGE_ERROR)
+
+
+def test_release_implies_slow(project):
+    (project / "tests/test_marked.py").write_text(MARKED_FILE.replace("slow", "release"))
+    assert passed(project, "-m", "not slow") == {"rows[a]"}
 
 
 def test_only_a_file_that_is_certainly_marked_is_not_imported(project):

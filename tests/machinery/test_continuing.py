@@ -182,6 +182,12 @@ def test_run_does_not_succeed_without_its_tests(project):
 
 
 @pytest.mark.release
+@pytest.mark.release
+def test_named_file_runs_completely(project):
+    project.run("ONLY=tests/some/test_sample.py", succeeds=False)
+    assert "surplus" in project.ran()
+
+
 @pytest.mark.parametrize(("quota", "cores"), [("max 100", 8), ("250 100", 3), ("900 100", 8), (None, 8)])
 def test_usable_cores_respect_the_quota_of_a_container(tmp_path, monkeypatch, quota, cores):
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: set(range(8)), raising=False)

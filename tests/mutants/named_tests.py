@@ -61,7 +61,7 @@ def problem_of(bug_name: str, tests: Sequence[str], is_quick: bool) -> str | Non
     plugin = _Plugin(BUGS[bug_name])
     arguments = [location for test in tests for location in locations()[test]]
     if is_quick:
-        arguments += ["-m", "not slow and not release"]
+        arguments += ["-m", "not slow"]
     with tempfile.TemporaryDirectory() as folder, redirect_stdout(io.StringIO()):
         code = pytest.main([*OPTIONS, "--basetemp", folder, *arguments], plugins=[plugin])
     if code == pytest.ExitCode.NO_TESTS_COLLECTED:

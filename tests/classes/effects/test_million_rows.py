@@ -34,6 +34,6 @@ def test_many_changed_rows_commit_without_an_election(tmp_path, pytestconfig):
             assert max(report.pause_s for report in nodes.reports(id)) < PAUSE_S_MAX
             assert "could not take" not in nodes.stderr(id)
 
-    is_alone = is_large() and pytestconfig.option.share is None
+    is_alone = is_large() and not hasattr(pytestconfig, "workerinput")
     with Nodes(tmp_path, long_timeouts=True, default_elections=is_alone) as nodes:
         run(scenario(nodes), LONG_S)

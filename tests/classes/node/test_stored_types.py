@@ -58,7 +58,7 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", [*RELEASES[:-1], pytest.param(RELEASES[-1], marks=pytest.mark.required)])
 def test_earlier_release_reads_renamed_fields(release, tmp_path):
     source, nodes = programs(tmp_path / "release", release) / "src", free_addresses(1)
     old = PROGRAM.format(declaration="", field="paid", nodes=nodes)

@@ -11,7 +11,6 @@ import pytest
 
 from tests.classes.holders import only_command
 from tests.classes.records import NAMED, RECORDS, holder, in_state, struct
-from tests.machinery.marks import marked
 from tests.raft.storage.directory import files_of
 from tests.raft.storage.typed_logs import directory, opened
 from totora import (
@@ -93,7 +92,7 @@ EDITS = {
 }
 
 
-@pytest.mark.parametrize("record", marked(RECORDS, release_from=2))
+@pytest.mark.parametrize("record", RECORDS)
 @pytest.mark.parametrize("edit", EDITS)
 def test_edit_keeps_values_or_is_refused(edit, record):
     fields, declaration, named, positional, error = EDITS[edit]

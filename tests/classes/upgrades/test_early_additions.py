@@ -12,7 +12,7 @@ from tests.classes.upgrades.edits import objects_of
 from tests.classes.upgrades.logs import Log
 from totora.classes.program.program import Program
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.slow
 
 PROGRAM = """
 from msgspec import Struct
@@ -84,7 +84,7 @@ def program_of(types, place):
 
 
 @pytest.mark.parametrize("place", PLACES)
-@pytest.mark.parametrize("seed", [0, 1, 6, 18, 56])
+@pytest.mark.parametrize("seed", [0, 1, 6, 18, 56])  # Each has found a fault.
 def test_canary_excludes_no_earlier_leader(seed, place):
     types = Types(rng := random.Random(seed))
     usable, story = [program_of(types, place)], str(types)

@@ -15,7 +15,7 @@ from totora.sim.env.disk import MemoryFile
 from totora.sim.env.network import _End
 from totora.sim.world import Host, World
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.required]
 
 COMMITS: Final = 2_048
 LARGE_BYTES: Final = 60_000

@@ -18,7 +18,7 @@ from totora.raft.wire import codec
 from totora.raft.wire.client import AwaitCommit, CommitReached
 from totora.sim.world import Host, World
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.required]
 
 R = TypeVar("R")
 
