@@ -25,9 +25,7 @@ __all__ = [
 BUSY: Final = str(Load("node", 16, 1024))
 ONE_CALLER: Final = str(Load("node", 16, 1))
 MIX: Final = "answers {} mixed reads and writes per second"
-BOOKINGS: Final = "commits {} transactions per second, each with a read, an update and an insert"
 LIBRARIES: Final = ("etcd's raft", "hashicorp/raft", "PySyncObj")
-AFTER_POWER_FAILURE: Final = "If a host loses power, the others wait for the election timeout of 1 to 2 s."
 ON_SQLITE: Final = {"rqlite": "rqlite answers {}", "dqlite": "dqlite answers {} with weaker reads"}
 
 
@@ -156,18 +154,24 @@ def opening(results: Results) -> str:
     return "\n\n".join([image, *warning, items])
 
 
+def _about(samples: Samples, subject: str, text: str) -> str:
+    """Like `_sentence`, but a median keeps only two significant digits."""
+    if samples and not samples.varies:
+        rounded = float(f"{median(samples):.2g}")
+        text = text.format(f"about {rounded:,.10g}")
+    return _sentence(samples, subject, text)
+
+
 def headline(results: Results) -> str:
-    """The main figures for the README."""
-    _, failover, sqlite, _ = main_figures(results)
+    """Three rounded figures for the README."""
+    log, failover, _, _ = main_figures(results)
     booked = results["tickets"].samples("per_s", system="connection", call="book")
     items = _items(
-        _log(results, "The log"),
-        _sentence(booked, "SQLAlchemy", BOOKINGS),
-        _sentence(sqlite.own, "A shop with SQLite methods", MIX),
-        _sentence(failover.own, "Failover", "takes {} ms after `kill -9`", f". {AFTER_POWER_FAILURE}"),
+        _about(log.own, "The log", "commits {} small entries per second, with 1,024 in flight"),
+        _about(booked, "SQLAlchemy", "commits {} small transactions per second"),
+        _about(failover.own, "Failover", "takes {} ms after `kill -9`, but 1 to 2 s after a power failure"),
     )
     method = (
-        "`make bench` measures [these figures](docs/performance.md). Three nodes sync every write to disk, "
-        f"and share {results.hardware} with their callers."
+        "`make bench` [measures](docs/performance.md) three nodes on one machine, which sync every write:"
     )
     return "\n\n".join([with_trial_warning(results, method), items])

@@ -85,10 +85,9 @@ def test_sentences_are_true_whichever_system_wins(factor, time, rate):
     assert failover.endswith(f"takes 2.00 ms: {time}.")
 
 
-def test_readme_has_both_ways_to_call_the_log_and_sqlite():
-    text = headline(with_systems(totora=5, channels=4, methods=1, apply=2, psycopg=3))
-    assert re.search(r"5,000 .* `propose` .* channels, it commits 4,000", items_of(text)[0])
-    assert "SQLite methods answers 1,000" in text
+def test_readme_has_three_rounded_figures():
+    log, _, _ = items_of(headline(with_systems(totora=123.4, channels=4)))
+    assert log.startswith("The log commits about 120,000 small entries")
 
 
 def test_comparison_has_the_rate_of_a_connection():
@@ -97,7 +96,9 @@ def test_comparison_has_the_rate_of_a_connection():
     lines = [{"system": name, "call": "book", "per_s": [rate]} for name, rate in rates.items()]
     results.cases["tickets"] = Case(lines=lines)
     assert "SQLAlchemy | 40.0 | 150 |  |  |" in databases(results)
-    assert items_of(headline(results))[1].startswith("SQLAlchemy commits 40.0 transactions per second")
+    assert items_of(headline(results))[1].startswith(
+        "SQLAlchemy commits about 40 small transactions per second"
+    )
 
 
 def test_bars_are_proportional_to_the_figures():
@@ -132,7 +133,10 @@ def test_figures_have_three_digits_and_a_range():
 
 @pytest.mark.parametrize(
     ("rates", "cell", "sentence"),
-    [([100, 150, 200], "150 (100 to 200)", "150"), ([100, 150, 201], "varies (100 to 201)", "100 to 201")],
+    [
+        ([100, 150, 200], "150 (100 to 200)", "about 150"),
+        ([100, 150, 201], "varies (100 to 201)", "100 to 201"),
+    ],
 )
 def test_rounds_that_differ_too_much_have_a_range_but_no_median(rates, cell, sentence):
     results = with_systems()

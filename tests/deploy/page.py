@@ -22,8 +22,9 @@ def commands_of(text: str) -> list[str]:
     return re.split(r"\n(?! |done)", text.strip())
 
 
-COMMANDS: Final = [line for text in shell_blocks(PAGE) for line in text.splitlines()]
-"""All that the reader types, in its order."""
+_REPLACEMENT: Final = block(guide("members"), "sh", "./replace.sh")
+COMMANDS: Final = [line for text in (*shell_blocks(PAGE), _REPLACEMENT) for line in text.splitlines()]
+"""All that the reader types to deploy, and then to replace a host, in its order."""
 
 FOR_SQLALCHEMY: Final = block(PAGE, "ini", "TOTORA_NODES=")
 FOR_ALL: Final = FOR_SQLALCHEMY.partition("\n\n")[0] + "\n"

@@ -84,7 +84,7 @@ def test_only_its_variable_selects_the_plain_file(project, page):
 
 @pytest.mark.parametrize("has_moved", [False, True])
 def test_middleware_of_the_guide_counts_the_statements_of_each_request(project, page, has_moved):
-    (project.folder / "counting.py").write_text(block(guide("connections"), "py", "count_statements"))
+    (project.folder / "counting.py").write_text(block(guide("capacity"), "py", "count_statements"))
     with (project.folder / "shop/settings.py").open("a") as settings:
         settings.write('MIDDLEWARE.insert(0, "counting.count_statements")\n')
     with (project.folder / "shop/urls.py").open("a") as urls:

@@ -50,7 +50,7 @@ def test_repeated_transfer_pays_once():
 
 
 def test_retry_with_a_key_pays_once(terminal, tmp_path):
-    write_files(tmp_path, "requests")
+    write_files(tmp_path, "idempotency")
     (tmp_path / "twice.py").write_text("""
 from bank import ledger
 import pay as _

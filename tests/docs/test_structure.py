@@ -1,4 +1,4 @@
-"""Readers can find each page of the manual: through the sidebar, through an old link, and from a message."""
+"""Readers can find each page of the manual: through the sidebar, and from a message."""
 
 import re
 from pathlib import Path
@@ -25,50 +25,28 @@ def with_descendants(page):
 
 
 def test_sidebar_has_few_parts_and_each_page_once():
-    assert len(children(DOCS / "index.md")) <= 9
-    former = DOCS / "reference/testing.md"  # It only leads from its old addresses to the guide.
-    assert sorted([*with_descendants(DOCS / "index.md"), former]) == sorted(DOCS.rglob("*.md"))
+    assert len(children(DOCS / "index.md")) <= 10
+    assert sorted(with_descendants(DOCS / "index.md")) == sorted(DOCS.rglob("*.md"))
 
 
-def test_readme_is_a_short_front_page():
-    assert len((ROOT / "README.md").read_text().split()) <= 900
+def words(*pages):
+    return sum(len(page.read_text().split()) for page in pages)
 
 
-def test_published_addresses_still_exist():
-    """Each line of the file has a page of 0.11.0 to 0.14.0. The first pages, guide and reference also list anchors.
-
-    A design page lists the anchors that released sources name. All pages that released messages and scripts name are listed.
-    """
-    missing = []
-    for line in Path(__file__).with_name("addresses.txt").read_text().splitlines():
-        page, *published = line.split()
-        missing += [f"{page}#{name}" for name in set(published) - anchors(ROOT / page)]
-    assert missing == []
+def test_required_reading_is_short():
+    """Every new user reads these pages, so second cases belong in the reference."""
+    pages = [page for part in ("start", "operate") for page in with_descendants(DOCS / f"parts/{part}.md")]
+    required = [page for page in pages if page.stem not in ("windows", "docker", "discovery")]
+    assert words(ROOT / "README.md") <= 650
+    assert words(DOCS / "guide/guarantees.md") <= 900
+    assert words(ROOT / "README.md", *required) <= 7500
 
 
-@pytest.mark.parametrize(
-    "page",
-    [
-        ROOT / "CHANGELOG.md",
-        *(DOCS / f"reference/{name}.md" for name in ("commands", "nodes", "state-machines")),
-    ],
-    ids=lambda page: page.name,
-)
-def test_addresses_of_moved_sections_lead_to_them(page):
-    """Their anchors stand together, above a paragraph that links to the page which has those sections now."""
-    ((spans, paragraph),) = re.findall(r"((?:<span .*\n){2,})\n((?:.+\n)+)", page.read_text())
-    (target,) = set(re.findall(r"\]\(([^#)]+)", paragraph))
-    moved = set(re.findall(r'id="([\w-]+)"', spans))
-    assert moved <= anchors(page.parent / target)
-
-
-@pytest.mark.slow
-@pytest.mark.required
-def test_no_heading_is_left_only_for_its_address():
-    """Such a section is empty, or has only a few words and a link. An anchor keeps the address without a heading."""
+def test_no_section_is_only_a_link():
+    """When a section moves, its heading must go with it."""
     empty = []
     for page in *DOCS.rglob("*.md"), ROOT / "README.md", ROOT / "ARCHITECTURE.md":
-        text = re.sub(r"<span .*?</span>", "", FENCE.sub("CODE", page.read_text()))
+        text = FENCE.sub("CODE", page.read_text())
         for level, heading, body, next_level in re.findall(r"\n(##+) (.+)((?s:.*?))(?=\n(#+) |\Z)", text):
             own_words = re.sub(r"\[.*?\]\(.*?\)", "", body, flags=re.DOTALL).split()
             has_subsections = len(next_level) > len(level)

@@ -212,7 +212,7 @@ def test_retry_gets_the_same_encoding_as_the_first_attempt():
 
 
 def test_example_of_the_guide():
-    page = (Path(__file__).parents[2] / "docs/guide/requests.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/reference/errors.md").read_text()
     exec(re.search(r"# booking\.py.*?(?=```)", page, re.DOTALL)[0], example := {})  # noqa: S102
 
     async def scenario(world):

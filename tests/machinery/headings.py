@@ -10,5 +10,4 @@ FENCE: Final = re.compile(r"^(```+|~~~+).*?^\1", re.MULTILINE | re.DOTALL)
 def anchors(page: Path) -> set[str]:
     text = FENCE.sub("", page.read_text())
     headings = re.findall(r"^#+ +(.+?) *$", text, re.MULTILINE)
-    headings += re.findall(r'<span id="([\w-]+)">', text)  # These keep the addresses of former headings.
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}

@@ -2,7 +2,7 @@
 
 Each run ends all nodes, starts them again, and adds an empty member. `outcomes.judge` decides whether it has ended well,
 and each wrong answer on the way needs a warning. `may_be_silent` has the exceptions, which
-docs/guide/guarantees.md must name too.
+the last table in docs/design/divergence.md must name too.
 """
 
 import asyncio

@@ -185,9 +185,9 @@ def replace_host(reader, load, start_command):
     load.compare(on(2, "sqlite3 plain.db 'SELECT guest FROM bookings'").split())
 
 
-def type_block(reader, words):
-    """Type a block of the next page. Returns its output."""
-    return "".join(map(reader.type, block(NEXT_PAGE, "sh", words).splitlines()))
+def type_block(reader, page, words):
+    """Type a block of a page. Returns its output."""
+    return "".join(map(reader.type, block(page, "sh", words).splitlines()))
 
 
 def deploy_without_host_1(reader, project, load):
@@ -198,13 +198,13 @@ def deploy_without_host_1(reader, project, load):
     project.raise_edition(3)
     before = nodes()
     with load.during("a deploy while a host is down", is_planned=True):
-        assert "Node 2 still uses release 1" in type_block(reader, "--skip=1")
+        assert "Node 2 still uses release 1" in type_block(reader, guide("members"), "--skip=1")
     assert nodes() == before
     hosts("up", 1)
     wait_until_ready(1)
     with load.during("the return of that host", is_planned=True):
         expect_release(load, 3, "main", workers=(2, 3))
-        assert "Host 1 may serve again" in type_block(reader, "switch.sh")
+        assert "Host 1 may serve again" in type_block(reader, guide("members"), "switch.sh")
     expect_release(load, 3, "main")
     expect_local_reads(load)  # So host 1 gets requests again.
 
@@ -239,7 +239,7 @@ def stage_on_one_host(reader, project):
     reader.write(
         "environment", f"{project.environment}{FOR_TEST}TOTORA_NODES=' 1=10.0.0.1:7000, '\nWORKER=\n"
     )
-    type_block(reader, "copy.db")
+    type_block(reader, NEXT_PAGE, "copy.db")
     project.raise_edition(4)
     reader.type("./upload.sh 2 ~/shop")
     for command, edition in ("./deploy.sh 2 --web-only", 4), ("./deploy.sh 1", 3):

@@ -101,7 +101,7 @@ def test_first_release_directory_with_other_type_is_refused() -> None:
     assert refused(of_first_release(directory()), codec(TakeText, Add)) == (
         "entry 1: Shop.take: `amount`: Expected `str`, got `int`: go back to the former type; for a new kind of entry, "
         "add a struct with a tag and @evolved(since=2), "
-        'or see "Commands without a tag" in the guide if the former type has none'
+        'or see "Commands without a tag" in the manual if the former type has none'
     )
     assert refused(of_first_release(directory()), codec(Take)).startswith("entry 2: ")
 
