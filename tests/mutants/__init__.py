@@ -43,6 +43,7 @@ from .bugs import (
     transactions,
     transfers,
     undo,
+    waiting,
 )
 
 __all__ = ["AREAS", "BUGS", "Bug", "seeded_bug"]
@@ -70,6 +71,7 @@ AREAS: Final = {
     "sqlite_methods": sqlite_methods.BUGS,
     "sqlite_connections": sqlite_connections.BUGS,
     "local_reads": local_reads.BUGS,
+    "waiting": waiting.BUGS,
     "deferred_keys": deferred_keys.BUGS,
     "timers": timers.BUGS,
     "transactions": transactions.BUGS,

@@ -7,5 +7,6 @@
 - `test_outages`: stories in which a crashed cluster returns edited, while a member stays down.
 - `test_restarts`: generated restarts of the whole cluster, with and without an edit of the program.
 - `test_growth`: whatever grows with repeated events has a named limit. `growth` is its program, with real nodes.
+- `test_waiting`: a table of the ways to wait, which are in `waits`. `test_waiting_limits` has its corner cases.
 - `site`: the simulated cluster on which a cell runs.
 """

@@ -198,8 +198,11 @@ async def _repeat(
 ) -> Any:
     """Repeat a request about a lease until it has an answer. Returns None if the lease is lost first."""
     while held.is_held:
+        left_ns = deadline_ns - clock.now_ns()
+        # The last two requests share their time, because an election would fail a short last one, and with it the call.
+        timeout_ns = left_ns if left_ns <= held.ttl_ns else min(held.ttl_ns, left_ns // 2)
         try:
-            return await send(held.token, min(held.ttl_ns, deadline_ns - clock.now_ns()) / 1e9)
+            return await send(held.token, timeout_ns / 1e9)
         except (NotYet, NotAppended) as error:
             if deadline_ns - clock.now_ns() <= PAUSE_NS:
                 raise

@@ -14,6 +14,16 @@ CONFIRM_EVERY_NS: Final = 1_000_000_000
 
 CONFIRMATIONS_MAX: Final = 64
 
+UNCONFIRMED_NS: Final = 5_000_000_000
+
+
+def unconfirmed_max_ns(election_max_ns: int) -> int:
+    """Return how old the confirmation may be on which a `NotYet` rests.
+
+    That is longer than two elections, so that neither a lost leader nor a split vote fails a waiting query.
+    """
+    return max(UNCONFIRMED_NS, 5 * election_max_ns // 2)
+
 
 @dataclass(slots=True)
 class _Confirmation:

@@ -10,7 +10,7 @@ from ...raft.api.backend import Deliver
 from ...types import LogIndex
 from .calls import Calls
 from .local_machine import LocalMachine
-from .parked import Caller
+from .parked import Caller, Wait
 from .progress import Progress
 from .query_scheduler import QueryScheduler
 from .stages import SUSPENDED, InSteps
@@ -134,7 +134,8 @@ class CallGate:
         query: object,
         deadline_ns: int,
         respond: Callable[[Any], None],
-        caller: Caller | None = None,
+        caller: Caller | None,
+        wait: Wait | None,
     ) -> None:
         """Answer a query once the entries up to `index` are executed. `respond` gets the answer or a RaftError once."""
         progress = self._progress
@@ -145,11 +146,13 @@ class CallGate:
             respond(Unavailable(self.refusal))
         elif index <= progress.applied_index and not must_wait:
             is_busy = isinstance(progress.stage, InSteps)
-            self.queries.ask_soon(index, query, deadline_ns, respond, caller, is_busy)
+            self.queries.ask_soon(index, query, deadline_ns, respond, caller, wait, is_busy)
             if self.calls.ready:
                 self._wake()
         else:
-            self.calls.await_index(index, deadline_ns, self.queries.prepare(query, caller), respond, caller)
+            self.calls.await_index(
+                index, deadline_ns, self.queries.prepare(query, caller), respond, caller, wait
+            )
             self._expedite(index)
 
     def expire(self, now: int) -> None:

@@ -389,7 +389,7 @@ class ThreadedQueries:
             self._host.log("warning", "query_interrupted", call=name, duration_s=duration_s, place=place)
         self._calls.parked.unsubscribe(query.number)
         late = Unavailable(f"{name} did not end within its timeout: {place}")
-        query.respond(query.refusal or with_reason(late, Reason.QUERY_TIMEOUT))
+        query.give_up(query.refusal or with_reason(late, Reason.QUERY_TIMEOUT))
 
     def _abandon(self, slow: _Slow) -> None:
         slow.wakes.stop()
@@ -438,10 +438,10 @@ class ThreadedQueries:
         )
         query.end_attempt()
         query.is_late = query.is_late or self._clock.now_ns() >= query.deadline_ns
-        if query.is_late or not was_woken:
+        if not (was_woken and query.may_wait):
             self._answer(query)
             return
-        query.refusal = refusal.with_traceback(None)
+        query.begin_wait(refusal.with_traceback(None))
         if query.caller is not None:
             query.caller.parked()
         self._repeat(query)

@@ -153,7 +153,8 @@ class Call(Wrapper[P, Awaitable[R]], Generic[P, R]):
             return request(message, **options) if options else request(message)
         if BLOCKING.get() is owner:
             return _Returned(super().wait(*args, **kwargs))
-        return relay.submit(with_copies(partial(request, **options), (message,), _NOTHING))
+        ask = with_copies(partial(request, **options), (message,), _NOTHING)
+        return relay.submit(ask, is_query=not method.changes)
 
     def wait(self, *args: P.args, **kwargs: P.kwargs) -> R:
         """Call the method, block until it has finished, and return its result.

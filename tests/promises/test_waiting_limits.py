@@ -1,0 +1,234 @@
+"""The limits of what `test_waiting` promises: exact times, distant and suspended processes, and real threads."""
+
+import asyncio
+from contextlib import suppress
+from queue import SimpleQueue
+
+import pytest
+
+from support.waiting import HANG_S, eventually, run
+from tests.machinery import probe
+from tests.machinery.clients import link
+from tests.promises.waits import Box, Owner, Trial
+from totora import Service, Stale
+from totora.facade import own_io
+from totora.raft.api.portal import Portal
+from totora.raft.client.pending import RequestQueue
+from totora.sim import Cluster
+
+slow = pytest.mark.slow
+
+
+def test_cut_off_node_does_not_say_not_yet():
+    with Trial(entrance="follower") as trial:
+        short, long = trial.wait(5), trial.wait(5.5)
+        stale = trial.call(lambda node: node.query("", read=Stale(60), timeout_s=6))
+        trial.cluster.advance(0.1).partition({trial.node}).advance(6.5)
+        assert (short.outcome, long.outcome, stale.outcome) == ("NotYet", "Unavailable", "NotYet")
+
+
+def test_cut_off_client_does_not_say_not_yet():
+    with Trial() as trial:
+        short, long = trial.wait(5), trial.wait(6.5)
+        trial.cluster.advance(1.2)
+        trial.disconnect_client().advance(5.4)
+        assert (short.outcome, long.outcome) == ("NotYet", "Unavailable")
+
+
+@pytest.mark.parametrize("delay_s", [0, 0.1], ids=["before it runs", "when it is parked"])
+def test_node_forgets_a_cancelled_query_at_once(delay_s):
+    async def cancel(node):
+        future = node.query("")
+        await asyncio.sleep(delay_s)
+        future.cancel()
+
+    with Cluster(1, machine=Owner) as cluster:
+        cluster.start().apply("")
+        cluster.call(cancel)
+        assert probe.applier(cluster.advance(0.01).host(1).running).calls.count == 0
+
+
+def test_client_does_not_repeat_a_cancelled_query():
+    with Trial() as trial:
+        wait = trial.wait(60)
+        trial.cluster.advance(1.5)
+        trial.cancel([wait])
+        trial.cluster.advance(1)
+        assert trial.pending == 0
+
+
+@slow
+def test_cancelled_waits_end_during_and_after_an_outage():
+    with Trial() as trial:
+        for event in trial.disconnect_client, lambda: trial.cluster.advance(50).heal().advance(20):
+            event()
+            waits = [trial.wait(3_600) for _ in range(3)]
+            trial.cluster.advance(0.1)
+            trial.cancel(waits)
+            trial.cluster.advance(10)
+            assert trial.pending == 0
+
+
+@slow
+@pytest.mark.parametrize("way", ["apply", "class", "dict"])
+@pytest.mark.parametrize("is_silent", [False, True])
+def test_first_wait_after_an_outage_leaves_a_cut_off_node(way, is_silent):
+    with Trial(way) as trial:
+        cluster, earlier = trial.cluster, trial.wait(3_600)
+        trial.disconnect_client().advance(100)
+        trial.cancel([earlier])
+        cluster.heal().expect(lambda: trial.stream, within=30)
+        wait = trial.wait(3_600)
+        cluster.advance(0.5)
+        if is_silent:
+            cluster.lose_power(trial.node)
+        else:
+            cluster.partition({trial.node})
+        cluster.advance(4)
+        trial.change()
+        trial.expect_answer(wait, 8)
+
+
+@slow
+def test_stale_wait_confirms_no_linearizable_one():
+    with Trial() as trial:
+        current = trial.wait(9)
+        stale = trial.call(lambda client: client.query("", read=Stale(60), timeout_s=9))
+        trial.cluster.advance(2).partition({1}, {2}, {3}).advance(9)
+        assert (current.outcome, stale.outcome) == ("Unavailable", "NotYet")
+
+
+@slow
+@pytest.mark.parametrize(("has_changed", "outcome"), [(False, "NotYet"), (True, "answer")])
+def test_suspended_node_asks_the_leader_before_it_answers(has_changed, outcome):
+    with Trial(entrance="follower") as trial:
+        wait = trial.wait(8)
+        trial.cluster.advance(1).pause(trial.node)
+        if has_changed:
+            trial.change()
+        trial.cluster.advance(9).resume().advance(2)
+        assert wait.outcome == outcome
+
+
+@slow
+@pytest.mark.parametrize(("has_changed", "outcome"), [(False, "NotYet"), (True, "answer")])
+def test_suspended_client_asks_its_node_before_it_answers(has_changed, outcome):
+    with Trial() as trial:
+        waits, gate = [trial.wait(8), trial.wait(9)], link(trial.client).clock._gate
+        trial.cluster.advance(1.5)
+        gate.pause()
+        trial.cluster.advance(10)
+        if has_changed:
+            trial.change()
+        trial.cluster.advance(7)
+        gate.resume()
+        trial.cluster.advance(2)
+        assert [wait.outcome for wait in waits] == [outcome] * 2
+
+
+@slow
+@pytest.mark.parametrize("entrance", ["follower", "client"])
+def test_long_election_fails_no_wait(entrance):
+    with Trial(entrance=entrance, election_min_s=10, election_max_s=20) as trial:
+        waits = [trial.wait(timeout_s) for timeout_s in range(8, 20)]
+        trial.cluster.advance(3).lose_power(trial.leader).advance(17)
+        assert {wait.outcome for wait in waits} == {"NotYet"}
+
+
+@slow
+def test_election_does_not_fail_a_wait_for_a_lock_that_is_just_longer_than_its_ttl():
+    with Trial("lock", "follower") as trial:
+        wait = trial.call(lambda locks: locks.lock("x", ttl_s=10).acquire(timeout_s=10.5))
+        trial.cluster.advance(9.9).lose_power(trial.leader).advance(2)
+        assert wait.outcome == "NotYet"
+
+
+@slow
+def test_waits_end_with_not_yet_as_soon_as_an_outage_is_over():
+    with Trial() as trial:
+        waits = [trial.wait(timeout_s) for timeout_s in range(42, 80)]
+        trial.cluster.advance(2)
+        trial.disconnect_client().advance(40).heal().expect(lambda: trial.stream, within=20)
+        trial.cluster.advance(1.1)
+        later = [wait for wait in waits if wait.outcome == "waits"]
+        trial.cluster.advance(40)
+        assert {wait.outcome for wait in later} == {"NotYet"}
+
+
+@slow
+@pytest.mark.parametrize("way", ["apply", "log"])
+def test_client_keeps_a_node_whose_leader_is_distant(way):
+    with Trial(way, "follower", election_min_s=5, election_max_s=10) as trial:
+        for other in trial.leader, trial.other:
+            trial.cluster.distance(trial.follower, other, 0.6)
+        trial.connect(trial.follower)
+        lasting = trial.wait(3_600)
+        trial.cluster.advance(10)
+        stream = trial.stream
+        trial.cluster.advance(60)
+        assert trial.stream is stream
+        trial.change()
+        trial.expect_answer(lasting, 5)
+
+
+class _Relayed(Exception):
+    """A call would have gone through the event loop of the client."""
+
+
+@pytest.fixture(params=["machine", "class"])
+def served(request):
+    """A service on a real node, its query that waits, and a command that does not end the wait."""
+    box = Box()
+    service = Service(box) if request.param == "class" else Service(machine=Owner())
+    with service.testing():
+        if request.param == "class":
+            first = box.first.using(timeout_s=3_600)
+            yield service, first, first.wait, lambda: box.add.using(timeout_s=HANG_S)("")
+        else:
+            yield (
+                service,
+                lambda: service.query("ann", timeout_s=3_600),
+                lambda: service.wait(service.query, "ann", timeout_s=3_600),
+                lambda: service.apply("ann", timeout_s=HANG_S),
+            )
+
+
+@slow
+@pytest.mark.parametrize("how", ["relayed", "sent by its task", "sent by an interrupted thread"])
+def test_service_forgets_a_query_whose_caller_has_left(served, how, monkeypatch):
+    service, ask, block, write = served
+    refused, failed = SimpleQueue(), RequestQueue.failed
+    monkeypatch.setattr(RequestQueue, "failed", lambda *arguments: refused.put(None) or failed(*arguments))
+
+    def interrupt(*_):
+        refused.get(timeout=HANG_S)
+        raise KeyboardInterrupt
+
+    def refuse_relay(*_, **__):
+        raise _Relayed
+
+    async def ask_and_leave():
+        if "thread" in how:
+            with pytest.raises(KeyboardInterrupt):
+                block()
+        else:
+            future = ask()
+            await asyncio.to_thread(refused.get, timeout=HANG_S)
+            future.cancel()
+
+    async def main():
+        # A caller may use the client's socket itself only after some calls, and for a limited time.
+        while True:
+            await write()
+            with monkeypatch.context() as patch, suppress(_Relayed):
+                patch.setattr(own_io, "_wait_for", interrupt)
+                if how != "relayed":
+                    patch.setattr(Portal, "call", refuse_relay)
+                    patch.setattr(Portal, "submit", refuse_relay)
+                await ask_and_leave()
+                break
+        queries = service._client._own_io._link._requests.queries
+        await eventually("the client forgets it", lambda: not queries.requests)
+        await eventually("the node forgets it", lambda: not probe.applier(service._test_node).calls.count)
+
+    run(main())
