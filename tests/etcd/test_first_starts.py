@@ -6,6 +6,7 @@ import asyncio
 import itertools
 import os
 import random
+import socket
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
@@ -21,6 +22,7 @@ from tests.etcd.snapshot_files import exported, random_store
 from totora import ConfigurationError, Node, Settings, Unavailable
 from totora.cli.etcd import command, members
 from totora.cli.etcd.configuration import translate
+from totora.cli.etcd.flags import parse_url
 from totora.cli.etcd.listening import with_chosen_ports
 from totora.cli.etcd.members import find_members
 from totora.cli.support.exits import Failed, Unusable
@@ -357,4 +359,24 @@ def test_refusal_of_a_founder_names_the_other_state(monkeypatch):
             async with started(words_of("a", peers, "existing")):
                 pass
 
+    run(scenario())
+
+
+@pytest.mark.slow
+def test_failed_first_start_decides_no_address():
+    async def scenario():
+        wrong, right = ({"a": [a], "b": [b]} for a, b in (urls[:2], urls[2:]))
+        for name, (url,) in wrong.items():
+            address = parse_url(url).address
+            with socket.create_server(address), pytest.raises(ConfigurationError, match="cannot listen"):
+                async with started(words_of(name, wrong, "new")):
+                    pass
+        assert not find_members(flags_of(words_of("a", right, "new")), None).join
+        async with started(words_of("a", right, "new")) as (node, _), started(words_of("b", right, "new")):
+            stored = (await node.members.list()).members
+            assert [f"http://{each.host}:{each.port}" for each in stored] == urls[2:]
+        # Like etcd, a member with a log ignores --initial-cluster.
+        assert find_members(flags_of(words_of("a", right, "new")), None).join
+
+    urls = free_urls(4)
     run(scenario())

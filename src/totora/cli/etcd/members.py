@@ -6,6 +6,7 @@ the ID that belongs to its peer URL. After the first start, the data directory c
 
 from __future__ import annotations
 
+import random
 import ssl
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
@@ -16,7 +17,9 @@ from typing import Final
 from ...config import checked_nodes
 from ...errors import RaftError
 from ...facade.client import Client
-from ...raft.storage.identity import IDENTITY, foreign_files, read_identity
+from ...offline.frozen import frozen
+from ...ports import Disk
+from ...raft.storage.identity import IDENTITY, Identity, foreign_files, read_identity
 from ...raft.system.shared_directory import shared_disk
 from ...types import Address, Membership, MemberStatus, NodeId, NodeStatus
 from ..support.exits import Failed, Unusable
@@ -79,6 +82,8 @@ def find_members(flags: Flags, tls: ssl.SSLContext | None) -> InitialMembers:
     names = disk.list() if data_directory(flags).is_dir() else []
     if IDENTITY in names:
         identity = read_identity(disk)
+        if is_new and (corrected := _corrected_founders(flags, disk, identity)) is not None:
+            return corrected
         listed = {part.partition("=")[0] for part in flags.texts("initial-cluster")}
         if 0 < len(identity.nodes) < len(listed):
             flags.ignore(["initial-cluster"], "the cluster in the data directory began with fewer members")
@@ -112,6 +117,18 @@ def founders(flags: Flags) -> InitialMembers:
     ids = {name: id for id, name in enumerate(sorted(addresses), 1)}
     nodes = checked_nodes((id, addresses[name]) for name, id in ids.items())
     return InitialMembers(ids[flags.text("name", "default")], nodes, join=False)
+
+
+def _corrected_founders(flags: Flags, disk: Disk, identity: Identity) -> InitialMembers | None:
+    """Return the founders if their addresses were changed while the log is empty, as after a failed start, or None."""
+    first = {member.id: member.address for member in identity.configuration.members}
+    # A restart needs no valid list, and the node itself reports a directory that it cannot use.
+    with suppress(Unusable, RaftError):
+        given = founders(flags)
+        if given.id == identity.node_id and given.nodes.keys() == first.keys() and given.nodes != first:
+            with frozen(disk, random.SystemRandom(), checks_parts=False) as found:
+                return None if found.recovered.last_index else given
+    return None
 
 
 def _first_start(flags: Flags, tls: ssl.SSLContext | None, *, is_new: bool) -> InitialMembers:
