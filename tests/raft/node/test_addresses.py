@@ -1,5 +1,6 @@
 """Tests members that get a new address."""
 
+import shutil
 import socket
 from contextlib import ExitStack
 from dataclasses import replace
@@ -63,6 +64,42 @@ def test_node_joins_a_leader_that_once_had_another_address(tmp_path, transport):
                 await node.members.add(2, second, voter=False)
                 await eventually("it has joined", lambda: joined.status().cluster_id)
                 assert (await joined.propose("last")).index > 40
+
+    run(scenario())
+
+
+@pytest.mark.slow
+def test_copy_at_the_stored_address_cannot_take_over_a_udp_link(tmp_path):
+    """Both processes have the same count of starts, so only their addresses tell them apart."""
+    settings = replace(SETTINGS, transport="udp")
+    patient = replace(settings, election_max_s=HANG_S)
+
+    async def scenario():
+        first, old, new = free_addresses(3).values()
+        async with running({1: first, 2: old}, tmp_path, settings=settings) as started:
+            await started[1].propose("first")
+        shutil.copytree(tmp_path / "node-2", tmp_path / "copy/node-2")
+        async with running({1: first, 2: new}, tmp_path, settings=patient) as started:
+            await eventually("they are connected", lambda: started[1].status().peers[0].linked)
+            async with running({1: first, 2: old}, tmp_path / "copy", [2], settings) as copies:
+                why = await eventually("the copy is refused", lambda: copies[2].status().peers[0].refused)
+                assert f"knows node 2 at {new[0]}:{new[1]}" in why
+
+    run(scenario())
+
+
+@pytest.mark.slow
+def test_node_is_called_back_although_another_directory_answers_at_its_listed_address(tmp_path):
+    async def scenario():
+        first, old, new, unused = free_addresses(4).values()
+        async with running({1: first, 2: old}, tmp_path, settings=SETTINGS) as started:
+            await started[1].propose("first")
+        async with (
+            running({1: unused, 2: old}, tmp_path / "empty", [2], SETTINGS),
+            running({1: first, 2: old}, tmp_path, [1], SETTINGS),
+            running({1: first, 2: new}, tmp_path, [2], SETTINGS) as moved,
+        ):
+            await moved[2].propose("second")
 
     run(scenario())
 

@@ -78,6 +78,11 @@ class UdpSockets:
     def send(self, to: Address, data: bytes) -> None:
         if self._closed:
             return
+        if not data:
+            # A running lookup may find the same host, which should then keep the name that is in use.
+            if not self._tasks:
+                self._look_up(to)
+            return
         address: Address | None = to
         # An IP address that no socket can reach is looked up only to get the same warning as a name.
         if is_name(to[0]) or (":" in to[0]) not in self._senders:

@@ -27,7 +27,7 @@ from totora.raft.links import long_messages
 from totora.raft.links.long_messages import PACKET_BYTES_MAX
 from totora.raft.wire.frames import frame
 from totora.raft.wire.handshake import encode_handshake
-from totora.raft.wire.json_datagrams import DATAGRAM_BYTES_MAX, decode_datagram, encode_datagram
+from totora.raft.wire.json_datagrams import DATAGRAM_BYTES_MAX, checksum_of, decode_datagram, encode_datagram
 from totora.sim.env.clock import MS, S
 
 pytestmark = pytest.mark.slow
@@ -285,7 +285,9 @@ def test_stream_admits_only_what_a_datagram_from_the_address_could_send(fault):
         stream.write(frame(data, [b"x"] if fault == "blob" else []))
         await world.sleep(0.01)
         assert (leader.raft.current_term == 99) == (fault is None)
-        assert stream.is_closed == (fault not in (None, "other sender", "other cluster"))
+        assert stream.is_closed == (fault is not None)
+        is_read = probe.links(leader.running)._members[hello.node_id].last_read == checksum_of(data)
+        assert is_read == (fault is None)
 
     run(scenario)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from itertools import combinations
 from typing import TypeVar
 
 import pytest
@@ -265,6 +266,25 @@ def test_member_moves_to_another_address(settings: Settings) -> None:
         await moving.start()
         await moving.running.propose("after")
         assert await values(moving) == ["before", "after"]
+        await world.stop_all()
+
+    play(scenario, settings=settings)
+
+
+@BOTH
+def test_correct_lists_work_although_wrong_addresses_are_stored(settings: Settings) -> None:
+    async def scenario(world: World) -> None:
+        await world.start_all()
+        leader = await world.elected_among(1, 2, 3)
+        await leader.running.members.move({id: (host.name, PORT + 5) for id, host in world.hosts.items()})
+        await world.sleep(0.5)
+        for one, other in combinations(world.hosts.values(), 2):
+            world.network.reset(one.name, other.name)
+        world.network.partition(*([host.name] for host in world.hosts.values()))
+        await world.sleep(3)
+        world.network.heal_all()
+        for host in world.hosts.values():
+            await host.running.propose("after", timeout_s=30)
         await world.stop_all()
 
     play(scenario, settings=settings)
