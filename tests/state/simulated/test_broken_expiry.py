@@ -143,3 +143,19 @@ def test_deadline_in_seconds_is_noticed_although_it_moves():
 
     with Cluster(1, machine=Seconds) as cluster:
         assert len(overdue_lines(cluster.start().advance(12))) == 1
+
+
+def test_another_error_is_reported_at_once(traced):
+    class Two(Hooks):
+        def pass_time(self, age_ns: int) -> None:
+            if self.broken:
+                raise {"KeyError": KeyError, "ValueError": ValueError}[self.broken]
+
+    with Cluster(1, machine=Two) as cluster:
+        cluster.start()
+        for name in "KeyError", "ValueError":
+            cluster.apply(name)
+            cluster.apply(name)
+            with pytest.warns(RuntimeWarning, match=name):
+                cluster.advance(3).check()
+        assert traced == [1, 1]

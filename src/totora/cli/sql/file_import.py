@@ -9,7 +9,7 @@ from typing import Final
 
 from ...facade.machine_api import codec_of
 from ...offline.first_state import write_first_state
-from ...rules import RULES
+from ...rules import Rule
 from ...sqlite import SqliteMachine
 from ...sqlite.adoption.adopting import FIRST_INDEX, adopted
 from ...sqlite.adoption.report import Report
@@ -20,6 +20,9 @@ from ..support.exits import Failed
 from ..support.progress import Progress
 from ..support.text import count, escape, with_values
 from ..support.user_code import import_named, machine_in
+
+_NEEDED_RULES: Final = Rule.SQLITE_FALSE_NULLS.value
+"""The latest feature level on which imported data can depend. A higher one would exclude nodes without need."""
 
 _WAL_MODE_AT: Final = 18
 """The offset of the write version in the header of a SQLite file, which is 2 in WAL mode."""
@@ -49,7 +52,7 @@ def import_file(
         if data is not None and not report.problems:
             try:
                 origin = report.checksum.encode()
-                write_first_state(data, id, nodes, local, RULES, FIRST_INDEX, origin, report_size)
+                write_first_state(data, id, nodes, local, _NEEDED_RULES, FIRST_INDEX, origin, report_size)
             finally:
                 local.data.end_reading()
     return report
