@@ -38,4 +38,12 @@ def test_error_names_the_file_and_chown(tmp_path):
         assert str(data / name) in ended.stderr
         assert "chown -R" in ended.stderr
         subprocess.run(["chown", "-R", "0", data], check=True)
+    # SQLite reports no PermissionError for this file, and names the database instead.
+    (data / "machine/state.sqlite-shm").touch()
+    os.chown(data / "machine/state.sqlite-shm", 65534, -1)
+    ended = subprocess.run(
+        words, env=environment(), capture_output=True, text=True, timeout=HANG_S, check=False
+    )
+    assert "chown -R" in ended.stderr
+    subprocess.run(["chown", "-R", "0", data], check=True)
     write("INSERT INTO items VALUES (1)")
