@@ -38,9 +38,9 @@ class Scene:
         world.network.tap = self._written
 
     def find_roles(self, leader):
-        self.leader, self.follower, self.third = (
-            self.world.hosts[(leader.id + n - 1) % 3 + 1] for n in range(3)
-        )
+        # A transfer without a target chooses the lower ID, and may rightly fail if the connection to that node is reset.
+        self.leader = self.world.hosts[leader.id]
+        self.third, self.follower = (host for id, host in sorted(self.world.hosts.items()) if id != leader.id)
         self.node = self.follower.running
         Objects([self.counter]).bind(self.node)
 
@@ -155,7 +155,7 @@ def test_repeated_transfer_reports_its_success(is_named, moment_s, reset):
         request = scene.node.transfer(scene.third.id if is_named else None, timeout_s=TIMEOUT_S)
         term = scene.node.status().term
         leader_id = await outcome_despite(reset, scene, request, moment_s)
-        assert leader_id == scene.world.leader().id != scene.leader.id
+        assert leader_id == scene.world.leader().id == scene.third.id
         assert scene.node.status().term == term + 1
 
     run(scenario)
