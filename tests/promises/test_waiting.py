@@ -44,6 +44,10 @@ def test_cancelled_waits_keep_nothing_and_lose_nothing(trial):
     trial.cancel(waits)
     trial.cluster.advance(10 if trial.client else 0.3)
     assert {wait.outcome for wait in waits} == {"cancelled"}
+    if trial.way is WAYS["events"] and not trial.client:
+        # All listeners share one query. It outlives them, so that one with very short timeouts still gets its events.
+        assert trial.pending == 1
+        trial.cluster.advance(4)
     assert trial.pending == 0
     later = trial.wait(60)
     trial.cluster.advance(1)
