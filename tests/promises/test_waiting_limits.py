@@ -162,9 +162,11 @@ def test_client_keeps_a_node_whose_leader_is_distant(way):
         for other in trial.leader, trial.other:
             trial.cluster.distance(trial.follower, other, 0.6)
         trial.connect(trial.follower)
-        lasting = trial.wait(3_600)
+        trial.wait(20)
         trial.cluster.advance(10)
-        stream = trial.stream
+        stream, lasting = trial.stream, trial.wait(3_600)
+        for timeout_s in 17, 23, 29:
+            trial.wait(timeout_s)
         trial.cluster.advance(60)
         assert trial.stream is stream
         trial.change()

@@ -26,6 +26,7 @@ class Waits:
 
     attempt_ns: the duration of the next attempt of `repeated`. It does not follow the node's time limit, which an
         outage may have raised to a minute, but grows only while short attempts fail.
+    copy_ends_ns: when the node ends the attempt that `repeated` has begun while it was parked, or FAR_NS.
     confirmed_ns: when a node has last shown that its state is current.
     has_lost_node: whether a connection has failed since then.
     """
@@ -35,6 +36,7 @@ class Waits:
         self.repeated: int | None = None
         self.attempt_ns = ATTEMPT_NS
         self._attempt_max_ns = FAR_NS
+        self.copy_ends_ns = FAR_NS
         self.confirmed_ns = -FAR_NS
         self.has_lost_node = False
 
