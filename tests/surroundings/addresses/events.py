@@ -6,9 +6,13 @@ checks that the cause is named, and follows that advice.
 
 import asyncio
 import shutil
+import socket
 import subprocess
 import sys
+import threading
 from contextlib import contextmanager
+from pathlib import Path
+from unittest.mock import patch
 
 from support.waiting import HANG_S, eventually_in_thread
 from tests.surroundings.addresses.cluster import FORK, HOSTS, KINDS, LONG, THREE, Cluster, make_hosts
@@ -119,6 +123,113 @@ def outdated_join(cluster):
     leader = cluster.found()
     cluster.start(4, HOSTS, wrong={leader: ("10.9.0.99", 7000)}, join=True)
     cluster.add(4)
+
+
+def outdated_follower(cluster):
+    """A new member lists a follower at a closed port, so only the stored address works, until it restarts."""
+    leader = cluster.found()
+    cluster.move({id: cluster.address(id) for id in THREE})
+    cluster.start(4, HOSTS, wrong={leader % 3 + 1: ("10.9.0.100", 7000)}, join=True)
+    cluster.add(4)
+    cluster.await_log(4, f"is connected to node {leader % 3 + 1}")
+    correct_list(cluster, 4)
+
+
+def old_copy(cluster):
+    """Node 2 moves. While it is down, a copy starts at its old address, which node 1 and the new node 4 still list."""
+    cluster.found()
+    cluster.stop(2)
+    copy = Cluster(cluster.kind, cluster.transport, name="copy")
+    cluster.ports[2] = 7002
+    cluster.start(2)
+    cluster.move({id: cluster.address(id) for id in THREE})
+    cluster.insist(lambda client: client.transfer(1))
+    is_udp = cluster.transport == "udp"
+    if is_udp:
+        cluster.start(4, HOSTS, wrong={2: copy.address(2)}, join=True)
+        cluster.add(4)
+    cluster.healthy()
+    cluster.write_through_each()
+    cluster.stop(2)
+    shutil.copytree("node2", "copy2")
+    copy.start(2)
+    for id in cluster.running:
+        cluster.await_log(
+            id, "speaks as node 2 from 10.9.0.2:7000" if is_udp else "reached at 10.9.0.2:7002: "
+        )
+    copy.stop(2)
+    cluster.start_again(2)
+    for id in cluster.members:
+        correct_list(cluster, id)
+
+
+def stored_wildcard(cluster):
+    """The warning outlasts the correction of the list. After its advice, new members need not list node 1."""
+    cluster.members = [1]
+    cluster.found()
+    cluster.stop(1)
+    cluster.start(1, [1], wrong={1: cluster.address(1)})
+    cluster.move({1: cluster.address(1)})
+    for id in 2, 3:
+        cluster.start(id, [id], join=True)
+        cluster.add(id)
+    cluster.restart_each()
+    assert cluster.log(1).count("`totora members move`") == 2
+
+
+def name_to_ip(cluster):
+    """A member that was known by name is removed, and a new one on its host is added by IP address."""
+    cluster.found()
+    cluster.start(4, HOSTS, join=True)
+    cluster.add(4)
+    cluster.stop(4)
+    cluster.insist(lambda client: client.members.remove(4, if_needed=True))
+    cluster.members.remove(4)
+    shutil.rmtree("node4")
+    cluster.kind = "ip"
+    cluster.start(4, HOSTS, join=True)
+    cluster.add(4)
+
+
+def name_follows(cluster):
+    """Node 1 lists itself by an IP address that changes, as in a container. New members list its name."""
+    cluster.members = [1]
+    cluster.start(1, [1], wrong={1: ("10.9.0.1", 7000)})
+    for id in 2, 3:
+        cluster.start(id, join=True)
+        cluster.add(id)
+    cluster.write_through_each()
+    cluster.stop(1)
+    command = "nsenter --net=/run/netns/host1 ip addr add 10.9.0.11/24 dev eth0"
+    subprocess.run(command.split(), check=True)
+    hosts = Path("hosts2")
+    before, links = hosts.read_text(), cluster.log(2).count("is connected to node 1")
+    hosts.write_text(before.replace("10.9.0.1 ", "10.9.0.11 "))
+    cluster.start(1, wrong={1: ("10.9.0.11", 7000)})
+    eventually_in_thread("node 2 follows", lambda: cluster.log(2).count("is connected to node 1") > links)
+    hosts.write_text(before)
+    correct_list(cluster, 1)
+
+
+def slow_lookup(cluster):
+    """Node 1 restarts with an old address of node 2, while node 3 is down and the lookup of its name hangs."""
+    move(cluster)
+    cluster.healthy()
+    cluster.write_through_each()
+    cluster.stop(3)
+    cluster.stop(1)
+    look_up = socket.getaddrinfo
+
+    def hanging(host, *args, **options):
+        if host == "host3":
+            threading.Event().wait()
+        return look_up(host, *args, **options)
+
+    with patch("socket.getaddrinfo", hanging):
+        cluster.start(1, wrong={2: ("host2", 7000)})
+    cluster.write_through_each()
+    correct_list(cluster, 1)
+    cluster.start(3)
 
 
 def wrong_move(cluster):

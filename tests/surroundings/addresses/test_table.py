@@ -23,6 +23,9 @@ USUAL = [
     "failed_start ip tcp",
     "unlisted_leader any tcp",
     "copies any tcp",
+    "old_copy ip udp",
+    "outdated_follower any tcp",
+    "name_to_ip name udp",
     "upgrade name udp 1 2 3",
     "repair any tcp 1 2 3",
 ]
@@ -37,6 +40,10 @@ def rows(events, kinds, transports, released=""):
 ALL = [
     *REQUIRED,
     *USUAL,
+    "old_copy any tcp",
+    "stored_wildcard any udp",
+    "name_follows name udp",
+    "slow_lookup name udp",
     *rows("restarts grow returns move old_lists failed_start all_change", "ip name any nat", "tcp udp"),
     *rows("restarts grow", "alias ipv6 any6 debian_bind", "tcp udp"),
     *rows("restarts returns old_lists", "proxy", "tcp tls"),

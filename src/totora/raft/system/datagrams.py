@@ -78,11 +78,6 @@ class UdpSockets:
     def send(self, to: Address, data: bytes) -> None:
         if self._closed:
             return
-        if not data:
-            # A running lookup may find the same host, which should then keep the name that is in use.
-            if not self._tasks:
-                self._look_up(to)
-            return
         address: Address | None = to
         # An IP address that no socket can reach is looked up only to get the same warning as a name.
         if is_name(to[0]) or (":" in to[0]) not in self._senders:
@@ -91,6 +86,12 @@ class UdpSockets:
         if address is not None:
             with contextlib.suppress(OSError):  # Datagrams may be lost anyway, so their senders retry.
                 self._senders[":" in address[0]].sendto(data, address)
+
+    def is_source(self, address: Address, source: Address) -> bool:
+        """Whether `address` means the source of the latest datagram. A name does so only once it has been resolved."""
+        if is_name(address[0]):
+            self._look_up(address)
+        return self._found.get(address, address) == self._found.get(source, source)
 
     def _look_up(self, name: Address) -> None:
         now = self._loop.time()
