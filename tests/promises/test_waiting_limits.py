@@ -173,6 +173,36 @@ def test_client_keeps_a_node_whose_leader_is_distant(way):
         trial.expect_answer(lasting, 5)
 
 
+@slow
+def test_wait_that_begins_at_a_cut_off_node_leaves_it_after_an_outage():
+    with Trial() as trial:
+        cluster, earlier = trial.cluster, trial.wait(3_600)
+        trial.disconnect_client().advance(100)
+        trial.change()
+        cluster.heal()
+        trial.expect_answer(earlier, 30)
+        cluster.transfer(trial.other)
+        cluster.advance(30).partition({trial.node})
+        wait = trial.call(lambda client: client.query("bob", timeout_s=60))
+        cluster.advance(2).apply("ann", at=trial.other)
+        trial.expect_answer(wait, 10)
+
+
+@slow
+def test_overlapping_waits_keep_a_node_whose_leader_is_distant():
+    with Trial(entrance="follower", election_min_s=1, election_max_s=2) as trial:
+        for other in trial.leader, trial.other:
+            trial.cluster.distance(trial.follower, other, 0.15)
+        trial.connect(trial.follower)
+        trial.wait(13)
+        trial.cluster.advance(1.7)
+        stream = trial.stream
+        for _ in range(20):
+            trial.wait(13)
+            trial.cluster.advance(1.7)
+        assert trial.stream is stream
+
+
 class _Relayed(Exception):
     """A call would have gone through the event loop of the client."""
 
