@@ -126,17 +126,18 @@ def outdated_join(cluster):
 
 
 def outdated_follower(cluster):
-    """A new member lists a follower at a closed port, so only the stored address works, until it restarts."""
+    """A new member lists a follower at a closed port, and must not try the stored one, which may be an original's."""
     leader = cluster.found()
     cluster.move({id: cluster.address(id) for id in THREE})
     cluster.start(4, HOSTS, wrong={leader % 3 + 1: ("10.9.0.100", 7000)}, join=True)
     cluster.add(4)
-    cluster.await_log(4, f"is connected to node {leader % 3 + 1}")
+    cluster.await_log(4, "cannot be reached at 10.9.0.100:7000")
+    assert f"is connected to node {leader % 3 + 1}" not in cluster.log(4)
     correct_list(cluster, 4)
 
 
 def old_copy(cluster):
-    """Node 2 moves. While it is down, a copy starts at its old address, which node 1 and the new node 4 still list."""
+    """Node 2 moves. While it is down, a copy starts at its old address, which its running peers still list."""
     cluster.found()
     cluster.stop(2)
     copy = Cluster(cluster.kind, cluster.transport, name="copy")
@@ -145,9 +146,6 @@ def old_copy(cluster):
     cluster.move({id: cluster.address(id) for id in THREE})
     cluster.insist(lambda client: client.transfer(1))
     is_udp = cluster.transport == "udp"
-    if is_udp:
-        cluster.start(4, HOSTS, wrong={2: copy.address(2)}, join=True)
-        cluster.add(4)
     cluster.healthy()
     cluster.write_through_each()
     cluster.stop(2)
