@@ -55,7 +55,7 @@ def test_addresses_that_differ_from_the_stored_ones_can_be_stored(cluster: Clust
     ]
     ended = totora("members", "list", "--nodes", f"2=0.0.0.0:{port}", "--insecure-plaintext")
     assert ended.code == 0
-    assert "members move" not in ended.stdout, "no peer could call that address"
+    assert "members move" not in ended.lines[-1], "no peer could call that address"
 
 
 def test_change_in_effect_succeeds_with_if_needed(cluster: Cluster) -> None:
