@@ -295,3 +295,11 @@ def test_service_forgets_a_query_whose_caller_has_left(served, how, monkeypatch)
         await eventually("the node forgets it", lambda: not probe.applier(service._test_node).calls.count)
 
     run(main())
+
+
+@slow
+def test_overdue_wait_of_a_suspended_node_ends_at_its_first_confirmation():
+    with Trial(entrance="follower") as trial:
+        wait = trial.wait(8)
+        trial.cluster.advance(1).pause(trial.follower).advance(9).resume(trial.follower).advance(0.5)
+        assert wait.outcome == "NotYet"
