@@ -270,3 +270,18 @@ def test_freshness_is_kept_until_next_commit():
     assert (harness.reads.proven(100), harness.reads.proven(200)) == (7, None)
     harness.reads.committed(9)
     assert harness.reads.proven(200) == 9
+
+
+def test_callers_that_join_a_read_share_its_latest_deadline_and_count_as_pending(monkeypatch) -> None:
+    monkeypatch.setattr(module, "PENDING_READS_MAX", 2)
+    harness = Harness()
+    harness.submit("a", 10)
+    assert harness.reads.join(FAR)
+    assert not harness.reads.join(FAR)
+    assert harness.out(0) == [1]
+    assert harness.reads.joinable is None, "the answer may lack writes that a later caller must see"
+    harness.expire(FAR // 2)
+    harness.reads.accepted(1, 5, 5)
+    assert harness.outcomes == {"a": 5}
+    harness.submit("b")
+    assert harness.reads.join(FAR), "both places are free again"
