@@ -182,7 +182,6 @@ def test_run_does_not_succeed_without_its_tests(project):
 
 
 @pytest.mark.release
-@pytest.mark.release
 def test_named_file_runs_completely(project):
     project.run("ONLY=tests/some/test_sample.py", succeeds=False)
     assert "surplus" in project.ran()
