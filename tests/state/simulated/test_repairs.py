@@ -14,8 +14,10 @@ from totora.machines import Objects
 from totora.offline.backup import BackupWriter, open_backup
 from totora.offline.download import back_up
 from totora.offline.rescue import inspect, rescue
+from totora.raft.core.configuration import Change, Wanted
 from totora.sim.env.disk import MemoryDisk
-from totora.sim.simulation import Plan, simulate
+from totora.sim.faults.injector import request
+from totora.sim.simulation import Plan, Simulation, simulate
 from totora.sim.world import World
 from totora.state.apply.applier import SLICE_STEPS_MAX
 from totora.state.replica.repairing.repair import Repair
@@ -439,3 +441,35 @@ def test_random_runs_diverge_and_repair(seed):
     )
     assert report.violation is None
     assert report.injected["diverge"]
+
+
+@pytest.mark.slow
+def test_random_run_repairs_a_node_whose_promotion_waits_for_that(monkeypatch):
+    """Two voters answer no call while one is quarantined. So the members settle only after its repair."""
+    run = Simulation(Plan(seed=0, seconds=25, size=1, workload="tally", faults=("members",)), faults=[])
+    world, begin, joining = run.world, run.workload.begin, set()
+
+    def change(wanted):
+        leader = world.hosts[1]
+        asked = Change((wanted,), (), leader.raft.configuration.version)
+        request(leader, partial(leader.running._started().requests.change, asked, 60))
+
+    async def promote_quarantined_learner():
+        learner = world.hosts[2]
+        change(Wanted(2, *world.addresses[2], voter=False))
+        await world.sleep(5)
+        run.workload.diverge(learner)
+        run.injector.copies = None  # As the fault `diverge` does, because the run now expects a quarantine.
+        await world.until(lambda: learner.running.has_diverged)
+        await world.until(lambda: 2 in world.hosts[1].raft.state.lagging)
+        change(Wanted(2))
+        await world.sleep(5)
+        joining.update(world.hosts[1].raft.configuration.joining)
+
+    def begin_with_promotion(seconds):
+        begin(seconds)
+        world.task(promote_quarantined_learner())
+
+    monkeypatch.setattr(run.workload, "begin", begin_with_promotion)
+    assert run.run().violation is None
+    assert joining == {2}, "the promotion has waited"
