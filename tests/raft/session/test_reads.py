@@ -11,7 +11,7 @@ import pytest
 
 from totora.errors import NodeStopped, Overloaded, RaftError, Unavailable
 from totora.raft.session import reads as module
-from totora.raft.session.reads import RETRY_NS, ReadIndexes
+from totora.raft.session.reads import RETRY_NS, ReadIndexes, Resolve
 from totora.types import FAR_NS, LogIndex
 
 FAR = 10**12
@@ -25,12 +25,13 @@ class Harness:
         self.outcomes: dict[str, LogIndex | RaftError] = {}
         self.sent: dict[int, bool] = {}
 
-    def submit(self, name: str, deadline_ns: int = FAR, *, leased: bool = False) -> None:
+    def submit(self, name: str, deadline_ns: int = FAR, *, leased: bool = False) -> Resolve:
         def resolve(outcome: LogIndex | RaftError) -> None:
             assert name not in self.outcomes, "one outcome for each"
             self.outcomes[name] = outcome
 
         self.reads.submit(deadline_ns, resolve, leased=leased)
+        return resolve
 
     def out(self, now: int) -> list[int]:
         """Send what is due, and return the request IDs."""
@@ -275,13 +276,20 @@ def test_freshness_is_kept_until_next_commit():
 def test_callers_that_join_a_read_share_its_latest_deadline_and_count_as_pending(monkeypatch) -> None:
     monkeypatch.setattr(module, "PENDING_READS_MAX", 2)
     harness = Harness()
-    harness.submit("a", 10)
-    assert harness.reads.join(FAR)
-    assert not harness.reads.join(FAR)
+    first = harness.submit("a", 10)
+    assert harness.reads.join(first, FAR)
+    assert not harness.reads.join(first, FAR)
     assert harness.out(0) == [1]
-    assert harness.reads.joinable is None, "the answer may lack writes that a later caller must see"
     harness.expire(FAR // 2)
     harness.reads.accepted(1, 5, 5)
     assert harness.outcomes == {"a": 5}
-    harness.submit("b")
-    assert harness.reads.join(FAR), "both places are free again"
+    assert harness.reads.join(harness.submit("b"), FAR), "both places are free again"
+
+
+def test_only_the_latest_unsent_read_can_be_joined() -> None:
+    harness = Harness()
+    first, second = harness.submit("a"), harness.submit("b")
+    assert not harness.reads.join(first, FAR), "the caller would overtake an earlier one"
+    assert harness.reads.join(second, FAR)
+    assert harness.out(0) == [1]
+    assert not harness.reads.join(second, FAR), "the answer may lack writes that a later caller must see"

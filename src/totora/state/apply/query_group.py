@@ -41,3 +41,8 @@ class QueryGroup(msgspec.Struct, eq=False):
         while self.members:
             _, respond, _ = self.members.popleft()
             respond(own_copy(error))
+
+
+def query_count(ask: Callable[[], object]) -> int:
+    """Return how many pending queries a place in the queue stands for. `ask` is that of its `Query`."""
+    return len(ask.members) if isinstance(ask, QueryGroup) else 1
