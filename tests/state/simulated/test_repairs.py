@@ -452,7 +452,7 @@ def test_random_run_repairs_a_node_whose_promotion_waits_for_that(monkeypatch):
     def change(wanted):
         leader = world.hosts[1]
         asked = Change((wanted,), (), leader.raft.configuration.version)
-        request(leader, partial(leader.running._started().requests.change, asked, 60))
+        request(leader, partial(probe.runtime(leader.running).requests.change, asked, 60))
 
     async def promote_quarantined_learner():
         learner = world.hosts[2]
