@@ -149,7 +149,7 @@ class Transactional(Replicated):
         """Copy and compare the values instead of the rows, whose bytes may differ between equal objects."""
         members = {
             name: each
-            for name, each in dict_of(self).items()
+            for name, each in dict_of(self).copy().items()
             if name != STORES and not isinstance(each, Call | Index)
         }
         return members | {name: _value_of(self, name) for name in stores_of(self)}

@@ -108,7 +108,7 @@ class Undo:
             if type(value) in (list, dict, set) and type(new) is not type(value):
                 value, items = copy(new), value
                 _fill(value, items)
-            for alias, each in vars(self._replica).items():
+            for alias, each in vars(self._replica).copy().items():
                 if alias == name or (each is new and alias not in self._values):
                     setattr(self._replica, alias, value)
 

@@ -16,6 +16,7 @@ import enum
 import sys
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence, Set
+from contextlib import suppress
 from functools import cached_property, partial
 from inspect import getattr_static, unwrap
 from itertools import chain, count, islice
@@ -192,7 +193,7 @@ class Watched:
         known, derived = self._known, saved_of(self._replica).derived
         return {
             name: observe(value, self._package)
-            for name, value in vars(self._replica).items()
+            for name, value in vars(self._replica).copy().items()
             if name not in known and name not in derived and not isinstance(value, Call | Replicated)
         }
 
@@ -217,23 +218,26 @@ def observe(value: Any, package: str) -> list[object]:
     """
     seen: list[object] = []
     waiting = [value]
-    while waiting and len(seen) < OBSERVED_MAX:
-        value = waiting.pop()
-        match value:
-            case None | bool() | int() | float() | str() | bytes() | enum.Enum():
-                seen += type(value), value
-            case Mapping():
-                seen += type(value), len(value)
-                waiting += chain.from_iterable(islice(value.items(), OBSERVED_MAX))
-            case Sequence() | Set():
-                seen += type(value), len(value)
-                waiting += islice(value, OBSERVED_MAX)
-            case msgspec.Struct():
-                seen.append(type(value))
-                waiting += msgspec.structs.astuple(value)
-            case _ if type(value).__module__.partition(".")[0] == package and hasattr(value, "__dict__"):
-                seen.append(type(value))
-                waiting += vars(value).values()
-            case _:
-                seen.append(id(value))
+    # A collection of the user may raise anything, for example if another thread changes it. That must not become the
+    # result of the command, because other replicas may not be watching it.
+    with suppress(Exception):
+        while waiting and len(seen) < OBSERVED_MAX:
+            value = waiting.pop()
+            match value:
+                case None | bool() | int() | float() | str() | bytes() | enum.Enum():
+                    seen += type(value), value
+                case Mapping():
+                    seen += type(value), len(value)
+                    waiting += chain.from_iterable(islice(value.items(), OBSERVED_MAX))
+                case Sequence() | Set():
+                    seen += type(value), len(value)
+                    waiting += islice(value, OBSERVED_MAX)
+                case msgspec.Struct():
+                    seen.append(type(value))
+                    waiting += msgspec.structs.astuple(value)
+                case _ if type(value).__module__.partition(".")[0] == package and hasattr(value, "__dict__"):
+                    seen.append(type(value))
+                    waiting += vars(value).values()
+                case _:
+                    seen.append(id(value))
     return seen

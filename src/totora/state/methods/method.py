@@ -66,6 +66,7 @@ class Method(Generic[P, R]):
         # A method that is reached through `super()` must not be cached under this name.
         if inspect.getattr_static(kind, self.name) is self:
             # Cache the call in the object, where Python finds it without another call of `__get__`.
+            # Any thread may do this, so a node must copy `vars(owner)` before it loops over the attributes.
             object.__setattr__(owner, self.name, call)
         return call
 

@@ -80,7 +80,7 @@ class Completeness:
             *((each, saved - state_of(type(each)).attributes.keys()) for each in replicas),
         ]
         self._first_assignable = self._assignable()
-        settings = (value for each in replicas for value in _unsaved(type(each), vars(each)))
+        settings = (value for each in replicas for value in _unsaved(type(each), vars(each).copy()))
         codes = [each.__code__ for each in walk.functions]
         self._is_possible = (
             all(_HOOKS.isdisjoint(_written_members(kind)) for kind in walk.classes)
