@@ -108,10 +108,7 @@ class Project:
 
 @pytest.fixture
 def project(tmp_path):
-    # A background job ignores SIGINT, and its children would inherit that.
-    before = signal.signal(signal.SIGINT, signal.default_int_handler)
-    yield Project(tmp_path)
-    signal.signal(signal.SIGINT, before)
+    return Project(tmp_path)
 
 
 @pytest.mark.release

@@ -324,13 +324,9 @@ def test_ctrl_c_in_asyncio_run_uses_no_delivery(place, cause):
                 group.create_task(working)
         await (working if place == "main task" else asyncio.create_task(working))
 
-    before = signal.signal(signal.SIGINT, signal.default_int_handler)
-    try:
-        with service.testing():
-            jobs.put.wait("job")
-            with pytest.raises(KeyboardInterrupt if cause == "Ctrl-C" else asyncio.CancelledError):
-                asyncio.run(main())
-            with jobs.take.wait() as task:
-                assert task.deliveries == (1 if cause == "Ctrl-C" else 2)
-    finally:
-        signal.signal(signal.SIGINT, before)
+    with service.testing():
+        jobs.put.wait("job")
+        with pytest.raises(KeyboardInterrupt if cause == "Ctrl-C" else asyncio.CancelledError):
+            asyncio.run(main())
+        with jobs.take.wait() as task:
+            assert task.deliveries == (1 if cause == "Ctrl-C" else 2)

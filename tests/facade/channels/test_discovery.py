@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import signal
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -29,14 +29,6 @@ def all_start(nodes: dict[NodeId, Address], folder: Path) -> list[Pair[str]]:
     """Each waits for the others, so each needs a thread to wait in."""
     with ThreadPoolExecutor(len(nodes)) as waiting:
         return list(waiting.map(lambda id: start(id, nodes, folder), nodes))
-
-
-@pytest.fixture
-def default_sigint() -> Iterator[None]:
-    """SIGINT interrupts, also where whoever started the tests ignores it: a shell does so for what runs in the background."""
-    before = signal.signal(signal.SIGINT, signal.default_int_handler)
-    yield
-    signal.signal(signal.SIGINT, before)
 
 
 def is_discovering(caplog: pytest.LogCaptureFixture) -> Callable[[], bool]:
@@ -70,7 +62,6 @@ def test_discovery_error_raises_from_start(tmp_path: Path) -> None:
     eventually_in_thread("no thread is left", lambda: not node_threads())
 
 
-@pytest.mark.usefixtures("default_sigint")
 def test_interrupt_stops_discovery(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """Ctrl-C while `start` waits for others: its thread would look for them for ever, and keep the address and the directory."""
     nodes, looking = free_addresses(2), is_discovering(caplog)
