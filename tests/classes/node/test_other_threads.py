@@ -1,4 +1,4 @@
-"""Tests that the threads of an application cannot disturb a node that looks at the attributes of its objects.
+"""Tests that a node's checks of the attributes of its objects change no result, whatever methods other threads use.
 
 The first use of a method, in any thread, adds an attribute to the object. Python may switch threads between any two
 lines, so these tests use a method before each line of totora's code for objects.
@@ -6,37 +6,40 @@ lines, so these tests use a method before each line of totora's code for objects
 
 import sys
 import threading
+import weakref
 from collections import UserDict, defaultdict
 from contextlib import contextmanager
 from copy import deepcopy
-from pathlib import Path
 
 import pytest
 
 from support.ports import free_addresses
 from tests.machinery.nodes import QUICK
-from totora import Node, Replicated, Transactional, classes, command, query
+from totora import Node, Replicated, Transactional, command, query
 from totora.classes.declaring.columns import dict_of
+from totora.objects import Dict
+from totora.sqlite import SqliteMachine
 
+PACKAGES = "totora.classes", "totora.objects", "totora.sqlite"
 QUERIES = [f"query_{number}" for number in range(31)]
 """Their number is prime, so that no short loop always sees the same number of attributes."""
 
 
 @contextmanager
-def first_uses(replica):
-    """Use another query of the object before each line. After the last one, pretend that none has been used."""
-    folder, members = str(Path(classes.__file__).parent), dict_of(replica)
+def first_uses(replica, names=QUERIES):
+    """Use another method of the object before each line. After the last one, pretend that none has been used."""
+    members = dict_of(replica) if isinstance(replica, Replicated) else vars(replica)
 
     def use(*_):
-        unused = [name for name in QUERIES if name not in members]
+        unused = [name for name in names if name not in members]
         for name in unused[:1]:
             getattr(replica, name)
-        for name in () if unused else QUERIES:
+        for name in () if unused else names:
             members.pop(name, None)
         return use
 
     def trace(frame, *_):
-        return use if frame.f_code.co_filename.startswith(folder) else None
+        return use if frame.f_globals.get("__name__", "").startswith(PACKAGES) else None
 
     here, elsewhere = sys.gettrace(), threading.gettrace()
     sys.settrace(trace)
@@ -54,10 +57,12 @@ def prepare(stock):
     stock.added.clear()
 
 
-def new_stock(base, **methods):
-    methods |= {name: query(lambda self: None) for name in QUERIES}
+def with_queries(base, **methods):
+    return type("Methods", (base,), methods | {name: query(lambda self: None) for name in QUERIES})
 
-    class Stock(type("Methods", (base,), methods)):
+
+def new_stock(base, **methods):
+    class Stock(with_queries(base, **methods)):
         counts: dict[str, int]
         added: list[str]
 
@@ -91,12 +96,34 @@ def test_first_use_of_a_method_changes_no_result(base, methods, tmp_path):
             assert node.status().diverged is None
 
 
-def test_first_use_of_a_method_does_not_fail_a_copy():
-    stock = new_stock(Transactional)
-    stock.add.direct("pear")
-    with first_uses(stock):
-        copy = deepcopy(stock)
-    assert copy.add.direct("pear") == 2
+@pytest.mark.slow
+def test_first_use_of_a_method_does_not_count_as_work_of_prepare(tmp_path):
+    """A node would keep the order that `prepare()` makes if that had built an index, which might depend on it."""
+    stock = new_stock(Replicated, prepare=lambda self: self.added.sort())
+    with started(stock, tmp_path) as node:
+        stock.add.wait("pear")
+        stock.add.wait("apple")
+        node.wait(node.snapshot)
+    stock = type(stock)()
+    with first_uses(stock), started(stock, tmp_path):
+        stock.add.wait("fig")
+    assert stock.added == ["pear", "apple", "fig"]
+
+
+@pytest.mark.parametrize(
+    ("create", "names"),
+    [
+        (lambda: new_stock(Transactional), QUERIES),
+        (with_queries(SqliteMachine, tables="CREATE TABLE stock(sku)"), QUERIES),
+        (lambda: Dict(int, "counts"), ["get", "put", "delete", "items"]),
+    ],
+    ids=["transactional", "sqlite", "ready-made"],
+)
+def test_first_use_of_a_method_does_not_fail_a_copy(create, names):
+    original = create()
+    with first_uses(original, names):
+        copy = deepcopy(original)
+    assert all(getattr(copy, name) is not getattr(original, name) for name in names)
 
 
 class Cache(UserDict):
@@ -107,10 +134,11 @@ class Cache(UserDict):
 
 
 @pytest.mark.slow
-def test_attribute_that_cannot_be_observed_changes_no_result(tmp_path):
+@pytest.mark.parametrize("create", [Cache, lambda: weakref.proxy(Cache())], ids=["mapping", "dead proxy"])
+def test_attribute_that_cannot_be_read_changes_no_result(create, tmp_path):
     """A node watches only the first commands after a start, so an error of that check would make replicas differ."""
     stock = new_stock(Replicated)
-    stock.cache = Cache()
     with started(stock, tmp_path) as node:
+        stock.cache = create()
         assert stock.add.wait("pear") == 1
         node.wait(node.snapshot)

@@ -157,7 +157,7 @@ class Watched:
         return {
             name: _checksum(value)
             for name, value in values.items()
-            if self._used[name] or not isinstance(value, int | float | str | bytes | None)
+            if self._used[name] or not issubclass(type(value), int | float | str | bytes | None)
         }
 
     def watch(self, table: dict[K, Callable[..., Any]], key: K, run: Callable[..., Any]) -> None:
@@ -188,13 +188,14 @@ class Watched:
     def _observe(self) -> dict[str, list[object]]:
         """Return the content of all attributes that no snapshot contains.
 
-        Other replicated objects are left out, because they are checked separately.
+        Other replicated objects are left out, because they are checked separately. `isinstance` is not used, because
+        it fails for a weak proxy whose object is gone.
         """
         known, derived = self._known, saved_of(self._replica).derived
         return {
             name: observe(value, self._package)
             for name, value in vars(self._replica).copy().items()
-            if name not in known and name not in derived and not isinstance(value, Call | Replicated)
+            if name not in known and name not in derived and not issubclass(type(value), Call | Replicated)
         }
 
     def _compare(self, before: Mapping[str, list[object]]) -> None:
