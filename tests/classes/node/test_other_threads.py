@@ -8,15 +8,18 @@ import sys
 import threading
 import weakref
 from collections import UserDict, defaultdict
-from contextlib import contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, nullcontext
 from copy import deepcopy
+from operator import call
 
 import pytest
 
 from support.ports import free_addresses
 from tests.machinery.nodes import QUICK
-from totora import Node, Replicated, Transactional, command, query
+from totora import Node, Replicated, SnapshotFailed, Transactional, command, query
 from totora.classes.declaring.columns import dict_of
+from totora.classes.objects import Objects
 from totora.objects import Dict
 from totora.sqlite import SqliteMachine
 
@@ -96,18 +99,31 @@ def test_first_use_of_a_method_changes_no_result(base, methods, tmp_path):
             assert node.status().diverged is None
 
 
-@pytest.mark.slow
-def test_first_use_of_a_method_does_not_count_as_work_of_prepare(tmp_path):
-    """A node would keep the order that `prepare()` makes if that had built an index, which might depend on it."""
-    stock = new_stock(Replicated, prepare=lambda self: self.added.sort())
-    with started(stock, tmp_path) as node:
-        stock.add.wait("pear")
-        stock.add.wait("apple")
-        node.wait(node.snapshot)
-    stock = type(stock)()
-    with first_uses(stock), started(stock, tmp_path):
-        stock.add.wait("fig")
-    assert stock.added == ["pear", "apple", "fig"]
+def in_other_thread(function):
+    with ThreadPoolExecutor(1) as thread:
+        thread.submit(function).result()
+
+
+@pytest.mark.parametrize(
+    ("run", "order"), [(in_other_thread, ["pear", "apple"]), (call, ["apple", "pear"])], ids=["other", "own"]
+)
+def test_only_its_own_use_of_a_method_counts_as_work_of_prepare(run, order):
+    """A restore keeps the order that `prepare()` makes only if that sets an attribute, which may be an index.
+
+    A method that `prepare()` itself uses counts as such an attribute, so that released logs replay as they did.
+    """
+
+    def sort(stock):
+        if stock.added:
+            stock.added.sort()
+            run(lambda: stock.query_0)
+
+    original = new_stock(Replicated, prepare=sort)
+    original.add.direct("pear")
+    original.add.direct("apple")
+    restored = type(original)()
+    Objects([restored]).restore(Objects([original]).snapshot())
+    assert restored.added == order
 
 
 @pytest.mark.parametrize(
@@ -142,3 +158,40 @@ def test_attribute_that_cannot_be_read_changes_no_result(create, tmp_path):
         stock.cache = create()
         assert stock.add.wait("pear") == 1
         node.wait(node.snapshot)
+
+
+class Proxy:
+    """Stands for another object, even for `isinstance`."""
+
+    def __init__(self, target):
+        self.target = target
+
+    @property
+    def __class__(self):
+        return type(self.target)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("attribute", "action", "is_unsaved"),
+    [
+        (lambda other: [other], lambda _, other: in_other_thread(lambda: other.query_0), False),
+        (Proxy, lambda _, other: other.added.append("pear"), False),
+        (lambda _: [0, weakref.proxy(Cache())], lambda held, _: held.__setitem__(0, 1), True),
+    ],
+    ids=["first use within", "proxy of an object", "change beside a dead proxy"],
+)
+def test_only_a_real_change_of_an_unsaved_attribute_is_reported(attribute, action, is_unsaved, tmp_path):
+    other = new_stock(Replicated)
+
+    class Shop(Replicated):
+        @command
+        def buy(self) -> None:
+            action(self.held, other)
+
+    shop = Shop()
+    shop.held = attribute(other)
+    with started(shop, tmp_path) as node:
+        shop.buy.wait()
+        with pytest.raises(SnapshotFailed, match=r"Shop\.held is changed") if is_unsaved else nullcontext():
+            node.wait(node.snapshot)

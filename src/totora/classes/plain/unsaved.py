@@ -21,7 +21,7 @@ from functools import cached_property, partial
 from inspect import getattr_static, unwrap
 from itertools import chain, count, islice
 from random import Random
-from types import CodeType, FunctionType
+from types import CodeType, FunctionType, UnionType
 from typing import Any, Final, TypeVar, cast
 from zlib import crc32
 
@@ -84,6 +84,13 @@ def _code_of(member: object) -> CodeType | None:
     if isinstance(member, Method | FunctionType | classmethod):
         return getattr(unwrap(cast(Any, member)), "__code__", None)
     return member if isinstance(member, CodeType) else None
+
+
+def _is_instance(value: object, kinds: UnionType) -> bool:
+    """Like `isinstance`, but False if that fails, as it does for a weak proxy whose object is gone."""
+    with suppress(Exception):
+        return isinstance(value, kinds)
+    return False
 
 
 def _checksum(value: object) -> int | None:
@@ -157,7 +164,7 @@ class Watched:
         return {
             name: _checksum(value)
             for name, value in values.items()
-            if self._used[name] or not issubclass(type(value), int | float | str | bytes | None)
+            if self._used[name] or not _is_instance(value, int | float | str | bytes | None)
         }
 
     def watch(self, table: dict[K, Callable[..., Any]], key: K, run: Callable[..., Any]) -> None:
@@ -188,14 +195,13 @@ class Watched:
     def _observe(self) -> dict[str, list[object]]:
         """Return the content of all attributes that no snapshot contains.
 
-        Other replicated objects are left out, because they are checked separately. `isinstance` is not used, because
-        it fails for a weak proxy whose object is gone.
+        Other replicated objects are left out, because they are checked separately.
         """
         known, derived = self._known, saved_of(self._replica).derived
         return {
             name: observe(value, self._package)
             for name, value in vars(self._replica).copy().items()
-            if name not in known and name not in derived and not issubclass(type(value), Call | Replicated)
+            if name not in known and name not in derived and not _is_instance(value, Call | Replicated)
         }
 
     def _compare(self, before: Mapping[str, list[object]]) -> None:
@@ -219,11 +225,11 @@ def observe(value: Any, package: str) -> list[object]:
     """
     seen: list[object] = []
     waiting = [value]
-    # A collection of the user may raise anything, for example if another thread changes it. That must not become the
-    # result of the command, because other replicas may not be watching it.
-    with suppress(Exception):
-        while waiting and len(seen) < OBSERVED_MAX:
-            value = waiting.pop()
+    while waiting and len(seen) < OBSERVED_MAX:
+        value = waiting.pop()
+        # A collection of the user may raise anything, for example if another thread changes it. That must not become
+        # the result of the command, because other replicas may not be watching it.
+        with suppress(Exception):
             match value:
                 case None | bool() | int() | float() | str() | bytes() | enum.Enum():
                     seen += type(value), value
@@ -238,7 +244,7 @@ def observe(value: Any, package: str) -> list[object]:
                     waiting += msgspec.structs.astuple(value)
                 case _ if type(value).__module__.partition(".")[0] == package and hasattr(value, "__dict__"):
                     seen.append(type(value))
-                    waiting += vars(value).values()
+                    waiting += (each for each in dict(vars(value)).values() if type(each) is not Call)
                 case _:
                     seen.append(id(value))
     return seen

@@ -110,6 +110,9 @@ class Call(Wrapper[P, Awaitable[R]], Generic[P, R]):
     `Node.query`.
     """
 
+    _cached_by: int | None = None
+    """The ID of the thread that has cached this call in its object."""
+
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Awaitable[R]:
         owner = self._owner
         calling: Calling = _unguarded(owner, "__totora_calling__")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Iterator, Mapping
 from functools import update_wrapper
+from threading import get_ident
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Self, TypeVar, cast, overload
 
 from ...schema.evolution import require_version
@@ -67,6 +68,7 @@ class Method(Generic[P, R]):
         if inspect.getattr_static(kind, self.name) is self:
             # Cache the call in the object, where Python finds it without another call of `__get__`.
             # Any thread may do this, so a node must copy `vars(owner)` before it loops over the attributes.
+            call._cached_by = get_ident()
             object.__setattr__(owner, self.name, call)
         return call
 
@@ -154,6 +156,11 @@ def query(function: Callable[..., Any] | None = None, /) -> Any:
     only after a change of its key.
     """
     return query if function is None else Method(function, changes=False)
+
+
+def is_cached_by_other_thread(name: str, value: object) -> bool:
+    """Whether an object has this attribute only because another thread has used its method of that name."""
+    return type(value) is Call and value.__name__ == name and value._cached_by not in (None, get_ident())
 
 
 def methods_of(kind: type) -> Iterator[Method[..., Any]]:
