@@ -160,6 +160,10 @@ def test_attribute_that_cannot_be_read_changes_no_result(create, tmp_path):
         node.wait(node.snapshot)
 
 
+class Flow:
+    """Gets the next step as an attribute."""
+
+
 class Proxy:
     """Stands for another object, even for `isinstance`."""
 
@@ -178,8 +182,9 @@ class Proxy:
         (lambda other: [other], lambda _, other: in_other_thread(lambda: other.query_0), False),
         (Proxy, lambda _, other: other.added.append("pear"), False),
         (lambda _: [0, weakref.proxy(Cache())], lambda held, _: held.__setitem__(0, 1), True),
+        (lambda _: Flow(), lambda held, other: setattr(held, "step", other.add), True),
     ],
-    ids=["first use within", "proxy of an object", "change beside a dead proxy"],
+    ids=["first use within", "proxy of an object", "change beside a dead proxy", "stored method"],
 )
 def test_only_a_real_change_of_an_unsaved_attribute_is_reported(attribute, action, is_unsaved, tmp_path):
     other = new_stock(Replicated)

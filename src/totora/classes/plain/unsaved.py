@@ -30,7 +30,7 @@ import msgspec
 from ...errors import SnapshotFailed
 from ...raft.api.bytecode import instructions
 from ...state.methods.call import Call
-from ...state.methods.method import Method, methods_of
+from ...state.methods.method import Method, is_cached_call, methods_of
 from ..declaring.metadata import saved_of
 from ..declaring.replicated import Replicated
 from ..transactions.running import running_here
@@ -86,7 +86,7 @@ def _code_of(member: object) -> CodeType | None:
     return member if isinstance(member, CodeType) else None
 
 
-def _is_instance(value: object, kinds: UnionType) -> bool:
+def _is_instance(value: object, kinds: type | UnionType) -> bool:
     """Like `isinstance`, but False if that fails, as it does for a weak proxy whose object is gone."""
     with suppress(Exception):
         return isinstance(value, kinds)
@@ -244,7 +244,8 @@ def observe(value: Any, package: str) -> list[object]:
                     waiting += msgspec.structs.astuple(value)
                 case _ if type(value).__module__.partition(".")[0] == package and hasattr(value, "__dict__"):
                     seen.append(type(value))
-                    waiting += (each for each in dict(vars(value)).values() if type(each) is not Call)
+                    members = dict(vars(value)).items()
+                    waiting += [each for name, each in members if not is_cached_call(value, name, each)]
                 case _:
                     seen.append(id(value))
     return seen

@@ -158,9 +158,14 @@ def query(function: Callable[..., Any] | None = None, /) -> Any:
     return query if function is None else Method(function, changes=False)
 
 
-def is_cached_by_other_thread(name: str, value: object) -> bool:
-    """Whether an object has this attribute only because another thread has used its method of that name."""
-    return type(value) is Call and value.__name__ == name and value._cached_by not in (None, get_ident())
+def is_cached_call(owner: object, name: str, value: Any) -> bool:
+    """Whether the first use of a method has added this attribute to `owner`. Users may store calls there too."""
+    return type(value) is Call and value._owner is owner and value.__name__ == name
+
+
+def is_cached_by_other_thread(owner: object, name: str, value: Any) -> bool:
+    """Whether `owner` has this attribute only because another thread has used its method of that name."""
+    return is_cached_call(owner, name, value) and value._cached_by not in (None, get_ident())
 
 
 def methods_of(kind: type) -> Iterator[Method[..., Any]]:
