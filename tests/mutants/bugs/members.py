@@ -137,9 +137,8 @@ BUGS: Final = (
                 "continue",
             )
         ],
-        violates=["Configuration"],
+        violates=["Log Summary", "Configuration"],
         tests=["test_config_rolled_back"],
-        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "joint_consensus_never_left",
