@@ -25,8 +25,9 @@ part() {
 }
 
 part 'random runs' 0.5 .venv/bin/totora simulate
-part 'deploys' 0.3 .venv/bin/python -m tests.classes.deploys
-part 'additive deploys' 0.2 .venv/bin/python -m tests.classes.deploys --additive
+part 'deploys' 0.25 .venv/bin/python -m tests.classes.deploys
+part 'additive deploys' 0.15 .venv/bin/python -m tests.classes.deploys --additive
+part 'deploys of methods' 0.1 .venv/bin/python -m tests.sqlite.deploys
 
 if [ -n "$failed" ]; then
     echo "error: failed: $failed" >&2

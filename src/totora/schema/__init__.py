@@ -41,6 +41,7 @@ It has these modules:
 - `json_values`: converts the values of one type to JSON and back, without loss.
 - `lossless`: checks for values that would lose data when they are encoded and decoded again.
 - `matching`: whether one release understands the values of another, by their names and types.
+- `method_matching`: the same for the commands of SQLite methods, which allow more differences.
 - `migration_history`: which migrations have run on some data.
 - `model_unions`: unions that contain pydantic models.
 - `model_validation`: passes a decoded pydantic model through its validators, for data that a person wrote.

@@ -9,7 +9,7 @@ from ...errors import ConfigurationError
 from ...raft.wire.results import listed
 from ...schema.decoding import decoder_of
 from ...schema.hints import custom_types, refused
-from ...schema.matching import Mismatch, Purpose, matching_of
+from ...schema.matching import Matching, Mismatch, Purpose, matching_of
 from ...schema.models import is_model
 from ...schema.schema import Schema
 from ...schema.schema_reader import schema_of, unsupported
@@ -64,16 +64,16 @@ def result_translation(schema: Schema) -> ToStored:
     return ToStored(schema, 1) if any(record.is_closed for record in schema.records) else ToStored(schema)
 
 
-def read_result(values: bytes, written: bytes, read: bytes) -> bytes:
+def read_result(values: bytes, written: bytes, read: bytes, kind: type[Matching] = Matching) -> bytes:
     """Convert the encoded result of one call from the schema `written` to the schema `read`.
 
     The result stays unchanged if a schema is empty, which means unknown. Raises Mismatch if the two do not fit.
     """
     if not written or not read or written == read:
         return values
-    matching = matching_of(written, read, Purpose.RESULT)
+    matching = matching_of(written, read, Purpose.RESULT, kind)
     if matching.missing and matching.extra:
         # One field is missing and another is unknown, so a field may have been renamed. Its default would then be a
         # wrong value.
         raise Mismatch(matching.missing[0])
-    return listed([matching(values[1:])])
+    return listed([matching.readable(values[1:])])

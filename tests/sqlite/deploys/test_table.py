@@ -1,0 +1,82 @@
+"""Each edit is deployed host by host and taken back, with the leader first, second or last, and no request fails."""
+
+from functools import partial
+
+import pytest
+
+from tests.machinery.marks import marked
+from tests.sqlite.deploys.__main__ import main
+from tests.sqlite.deploys.edits import ADDITIONS, ALL_RESULTS, REFUSED, SAME_ENCODING, edit, release
+from tests.sqlite.deploys.site import deploy_and_go_back, former_client, run
+from totora import ConfigurationError
+
+each_position = pytest.mark.parametrize("position", [0, 1, 2])
+
+
+def check(edits, position, first=(), **options):
+    run(partial(deploy_and_go_back, first=first, edits=edits, positions=(position, position), **options))
+
+
+@pytest.mark.slow
+@each_position
+@pytest.mark.parametrize("name", ADDITIONS)
+def test_addition_needs_no_mark(name, position):
+    check([ADDITIONS[name]], position)
+
+
+@pytest.mark.slow
+@each_position
+@pytest.mark.parametrize("transport", ["tcp", "udp"])
+def test_all_additions_at_once(transport, position):
+    scenario = partial(deploy_and_go_back, first=(), edits=ADDITIONS.values(), positions=(position, position))
+    run(scenario, transport=transport)
+
+
+@pytest.mark.slow
+@each_position
+def test_command_is_removed(position):
+    removal = edit(
+        ("@command\n    def leave", "def leave"), ('await store.leave.using(key=name + "l")(id)', "None")
+    )
+    check([removal], position, has_old_worker=False)
+
+
+@pytest.mark.slow
+@each_position
+@pytest.mark.parametrize("name", SAME_ENCODING)
+def test_edit_with_the_same_encoding_still_works(name, position):
+    check([SAME_ENCODING[name]], position, ALL_RESULTS)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", SAME_ENCODING)
+def test_callers_of_the_former_totora_still_work(name):
+    old, new = release(*ALL_RESULTS), release(*ALL_RESULTS, *SAME_ENCODING[name].replacements)
+
+    async def scenario(site):
+        await site.start(old)
+        with former_client(old), former_client(new):
+            for id, module in (4, old), (5, new):
+                site.start_caller(id, module)
+            await site.deploy(new, 1)
+        await site.check()
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("hold", [True, False])
+@pytest.mark.parametrize("name", marked(REFUSED, slow_from=1))
+def test_incompatible_edit_is_refused_at_the_start(name, hold):
+    async def scenario(site):
+        await site.start(release())
+        await site.outcome(release(), lambda store: store.book("Emma"))
+        with pytest.raises(ConfigurationError, match=r"Store\.(extend|leave)"):
+            await site.restart(1, release(*REFUSED[name].replacements))
+
+    run(scenario, size=1, hold=hold)
+
+
+@pytest.mark.slow
+def test_generated_deploys_pass(capsys):
+    assert main(["--seeds", "0:4"]) == 0
+    assert "0 of 4 runs failed" in capsys.readouterr().out
