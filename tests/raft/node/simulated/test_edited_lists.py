@@ -117,6 +117,33 @@ def test_lost_founders_start_no_second_cluster_after_a_recovery(settings):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("has_later_term", [False, True])
+@pytest.mark.parametrize("listed", [[1], [1, 2, 3]])
+def test_recovered_node_ignores_old_members_that_still_run(settings, listed, has_later_term):
+    async def scenario(world):
+        await world.start_all()
+        await world.hosts[1].running.propose("before", timeout_s=30)
+        await world.sleep(1)
+        await world.stop_all()
+        old, _ = [await start(world, id, [1, 2, 3]) for id in (2, 3)]
+        await old.read_index(timeout_s=30)
+        for id in (2, 3, 2) * has_later_term:
+            await old.transfer(id, timeout_s=30)
+        before = old.status()
+        rescue(world.hosts[1].disk, world.fork(), SEGMENT_BYTES, 0)
+        new = await start(world, 1, listed)
+        assert new.status().cluster_id not in (None, before.cluster_id)
+        await new.propose("new", timeout_s=30)
+        await world.sleep(3 * settings.election_max_s)
+        await old.propose("old", timeout_s=30)
+        assert (old.status().term, old.status().cluster_id) == (before.term, before.cluster_id)
+        assert [entry.value async for entry in old.entries()] == ["before", "old"]
+        assert [entry.value async for entry in new.entries()] == ["before", "new"]
+
+    World(1, settings=settings).run(scenario)
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("scenario", [extend_list, list_later_member])
 def test_refusal_of_an_earlier_release_prevents_a_second_cluster(settings, scenario, monkeypatch):
     def earlier(*arguments):
