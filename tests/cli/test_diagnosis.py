@@ -97,6 +97,20 @@ def test_no_node_answers() -> None:
     assert diagnose(found, NODES) == ["nodes 1, 3: connection refused", "node 2: did not answer in time"]
 
 
+@pytest.mark.parametrize("why", ["node 1 was removed from the cluster", "node 1 waits to be added"])
+def test_node_that_is_no_member_hides_no_cause(why: str) -> None:
+    outside = status(1, member=None, why=why)
+    voter = status(2, why="no quorum: 1 of 2 voters reachable from node 2, node 3 is not")
+    assert why_unavailable({1: outside, 2: voter, 3: REFUSED}) == f"there is no leader: {voter.why}"
+    assert (
+        why_unavailable({1: outside, 2: REFUSED, 3: REFUSED})
+        == "no member answers (nodes 2, 3: connection refused)"
+    )
+    assert why_unavailable({1: outside, 2: status(2, "leader"), 3: REFUSED}) is None
+    assert why_unavailable({1: outside, 2: status(2, leader=3), 3: REFUSED}) is None
+    assert why_unavailable({1: outside}) == f"there is no leader: {why}"
+
+
 def test_stalled_commit_is_explained() -> None:
     stuck = status(2, "leader", peers=FOLLOWERS, why="commit waits at 7: node 1 has not answered for 1.5 s")
     assert why_unavailable({1: status(1, why="slow"), 2: stuck}) == stuck.why, "the leader knows best"
