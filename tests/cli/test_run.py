@@ -363,6 +363,17 @@ def test_dev_ignores_the_configured_cluster_and_keeps_its_data():
     assert os.listdir("data") == ["dev"]
 
 
+def test_directory_of_dev_is_named_instead_of_its_parent():
+    assert totora("run", "state:service", "--dev", "--data", "data", *adding(1)).out == "1\n"
+    node = "run", "state:service", "--id", "1", "--nodes", f"1={free_address()}"
+    advice = f"`totora run --dev` keeps its data in {Path('data/dev').resolve()}: name that directory, or an empty one"
+    assert advice in totora(*node, "--data", "data", *adding(1)).err
+    for command in "verify", "recover":
+        assert "data/dev: name that directory" in totora(command, "--data", "data").failed()
+    assert totora("run", "state:service", "--dev", "--data", "data", *adding(1)).out == "2\n"
+    assert totora(*node, "--data", "data/dev", *adding(1)).out == "3\n"
+
+
 def test_dev_reloads_and_resets_only_data_that_does_not_fit():
     def edit(text):
         Path("new").write_text(text)
