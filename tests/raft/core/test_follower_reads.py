@@ -133,6 +133,26 @@ def test_specification_accepts_a_late_request_but_no_older_index(is_replaced):
         answer_at_once(c, 2)
 
 
+def test_specification_accepts_a_read_whose_first_copy_a_candidate_has_refused():
+    """As the leader of an earlier term, the candidate has sent more rounds than it will need after its election."""
+    c = elected_cluster()
+    for _ in range(10):
+        c.read(1)
+        c.deliver()
+    c.elect(2)
+    c.partition([2], [1, 3])
+    c.now += c.settings.election_min_ns
+    c.tick(1)
+    while c.role(1) != "candidate":
+        c.hand_over(c.messages.pop(0))
+    request, answered = ev.ReadRequested((3, c.key()[1])), len(c.found(1, fx.ReadReady))
+    c.step(1, request)
+    c.deliver()
+    c.step(1, request)
+    c.deliver()
+    assert len(c.found(1, fx.ReadReady)) == answered + 1
+
+
 @pytest.mark.parametrize(
     "name",
     [

@@ -135,7 +135,7 @@ class PendingRead(NamedTuple):
     """The situation in which a read was requested.
 
     committed_index: the highest index that any server had committed.
-    term, round: the last round of heartbeats that the server had sent, and its term.
+    term, round: the server's term, and the last round of heartbeats that it had sent in that term, or -1.
     """
 
     committed_index: int
