@@ -206,6 +206,28 @@ def test_replace_dead_member(tmp_path: Path) -> None:
             assert node.wait(HANG_S) == 0
 
 
+def test_member_changes_its_host_by_remove_and_add(tmp_path: Path) -> None:
+    """The guide advises this, and so does `replace` with the same ID. The old directory is refused afterwards."""
+    address = "{}:{}".format(*free_addresses(1)[1])
+    with running_cluster(tmp_path) as cluster:
+        assert cluster("append", stdin="kept").code == 0
+        assert totora("members", "replace", "2", "2", address, "--nodes", cluster.node_list).failed() == (
+            "totora members replace: the members were not changed: node 2 cannot replace itself: "
+            "if it has lost its data, remove it, and then add it again"
+        )
+        members(cluster, "remove", "2")
+        cluster.kill(2)
+        with started("node", "--id", "2", "--join", "--nodes", f"2={address}", "--data", tmp_path / "new"):
+            members(cluster, "add", "2", address)
+            assert roles(cluster) == dict.fromkeys((1, 2, 3), "voter")
+            assert "kept" in totora("log", "--nodes", f"2={address}").out
+            cluster.start(2)
+            cluster.wait_until(2, "started")
+            assert cluster.statuses()[2].leader is None
+            assert cluster("append", stdin="later").code == 0
+            assert "later" in totora("log", "--nodes", f"2={address}").out
+
+
 def test_node_of_another_cluster_cannot_join(tmp_path: Path) -> None:
     """This happens if each node was first started with itself as the only member."""
     ((host, port),) = free_addresses(1).values()

@@ -787,7 +787,11 @@ def test_invalid_cancellation_has_no_effect() -> None:
         ([], [9], "node 9 is not a member"),
         ([Wanted(9)], [], "node 9 is not a member: give its address to add it"),
         ([wanted(4), wanted(4)], [], "each member can be named once"),
-        ([wanted(2)], [2], "each member can be named once"),
+        (
+            [wanted(2)],
+            [2],
+            "node 2 cannot replace itself: if it has lost its data, remove it, and then add it again",
+        ),
         ([Wanted(2)], [], "node 2 votes already"),
         ([wanted(2)], [], "node 2 votes already, at this address"),
         ([Wanted(0, "host", 4)], [], "a node id is a positive integer, not 0"),

@@ -178,7 +178,9 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
                 if self.lease_ns
                 else "there are no leases already"
             )
-        if len(set(added)) < len(added) or gone & set(added):
+        if both := gone & set(added):
+            yield f"node {min(both)} cannot replace itself: if it has lost its data, remove it, and then add it again"
+        if len(set(added)) < len(added):
             yield "each member can be named once"
         if unknown := sorted(id for id in gone if self.member(id) is None):
             yield f"node {unknown[0]} is not a member"
