@@ -19,6 +19,5 @@ done
 for name in test demo django; do
     compile --constraints requirements/dev.txt "requirements/$name.in" --output-file "requirements/$name.txt"
 done
-compile --resolution lowest-direct --extra cli --extra etcd --extra speed --extra sqlalchemy pyproject.toml \
-    --output-file requirements/lowest.txt
+compile --resolution lowest-direct --all-extras pyproject.toml --output-file requirements/lowest.txt
 python3 tools/wheels.py "$uv/bin/uv"

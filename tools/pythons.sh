@@ -2,6 +2,7 @@
 # Run the tests that depend on Python and on the dependencies (asyncio, types, files, wire format) elsewhere than in .venv:
 # on every other supported Python that is installed, and once with the lowest dependencies that pyproject.toml allows.
 # The newest Python runs the broad set of tests, the lowest dependencies the small one, and the other Pythons the smallest.
+# The lowest dependencies include all extras, and also run some tests of the command line and of each extra.
 # TESTS=... replaces all sets.
 # `tools/pythons.sh install` only creates the environments.
 # `tools/pythons.sh django` creates .venv-django with the newest Django, which needs Python 3.12, for tests/django.
@@ -46,6 +47,10 @@ for file in classes/values/test_checksums classes/plain/test_cycles classes/read
     classes/saving/test_restoring classes/snapshots/test_stored_types raft/wire/test_frames; do
     smallest="$smallest --ignore=tests/$file.py"
 done
+# The lowest dependencies also run these, which use the packages of the extras. etcdctl may not be installed.
+extras='tests/cli/test_usage.py tests/cli/test_members.py tests/cli/test_certs.py tests/django/test_backend.py
+        tests/etcd/test_flags.py tests/etcd/test_logins.py tests/http/test_header_blocks.py
+        tests/sqlite/connections/test_dialect.py --deselect=tests/cli/test_certs.py::test_etcdctl_accepts_the_certificates'
 own=$(.venv/bin/python -c 'import sys; print("%d.%d" % sys.version_info[:2])')
 
 # Print the path of the interpreter of this version, from PATH, from pyenv's folder, or as installed below.
@@ -138,6 +143,7 @@ done
 [ -n "$seed" ] || tests=$small workers=2 entries=30000
 # If the chosen Python is missing, the lowest dependencies take its place.
 if is_chosen lowest || [ -n "$missing" ]; then
+    tests="$tests $extras"
     run_tests lowest .venv/bin/python test.txt lowest.txt
 fi
 [ -z "$missing" ] || printf '%-9s %s\n' pythons "not installed here, so not tested:$missing"

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import sys
+from collections.abc import Generator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from typing import Any
 
 from click.testing import CliRunner, Result
 
@@ -20,5 +24,16 @@ class InThreads(ThreadPoolExecutor):
         self.shutdown(cancel_futures=True)
 
 
+class Runner(CliRunner):
+    """Fills `Result.stderr` also with click 8.1, which by default mixes it into stdout, and never flushes it."""
+
+    @contextmanager
+    def isolation(self, *arguments: Any, **options: Any) -> Generator[Any]:
+        self.mix_stderr = False
+        with super().isolation(*arguments, **options) as streams:
+            sys.stderr.reconfigure(write_through=True)
+            yield streams
+
+
 def invoke(*words: str, **variables: str) -> Result:
-    return CliRunner(env={"TOTORA_NODES": None, **variables}).invoke(group, words, prog_name="totora")
+    return Runner(env={"TOTORA_NODES": None, **variables}).invoke(group, words, prog_name="totora")

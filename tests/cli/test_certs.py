@@ -131,13 +131,13 @@ def test_error_changes_no_file(words, damage, message):
     before = files()
     result = invoke("certs", *words.split())
     assert result.exit_code != 0
-    assert message in result.output
+    assert message in result.stderr
     assert files() == before
 
 
 def test_missing_extra_is_named(monkeypatch):
     monkeypatch.setitem(sys.modules, "cryptography", None)
-    assert "its extra `certs`" in invoke("certs", "client").output
+    assert "its extra `certs`" in invoke("certs", "client").stderr
 
 
 @pytest.mark.slow
