@@ -3,6 +3,7 @@
 import errno
 import mmap
 import os
+import runpy
 import sys
 import threading
 
@@ -73,3 +74,10 @@ def test_error_of_the_system_is_raised(descriptor, monkeypatch):
     monkeypatch.setattr(range_sync, "_MS_SYNC", -1)
     with pytest.raises(OSError, match=os.strerror(errno.EINVAL)):
         sync_range(descriptor, 0, SIZE_BYTES)
+
+
+def test_macos_maps_no_file(descriptor, monkeypatch):
+    """There, `mmap` would flush the whole file while it holds the GIL."""
+    monkeypatch.setattr(sys, "platform", "darwin")
+    monkeypatch.setattr(mmap, "mmap", lambda *_, **__: pytest.fail("the file is mapped"))
+    assert not runpy.run_path(range_sync.__file__)["sync_range"](descriptor, 0, SIZE_BYTES)
