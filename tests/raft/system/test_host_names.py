@@ -12,6 +12,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import eventually, run
+from tests.machinery import probe
 from tests.machinery.certificates import Authority, peer
 from tests.machinery.nodes import QUICK
 from totora import Client, Node, RaftError
@@ -101,6 +102,25 @@ def test_udp_without_a_common_family_names_the_remedy(names, host, caplog):
     async def scenario():
         async with Node(1, listed(V4, host), entry_type=str, settings=UDP, insecure_plaintext=True):
             await eventually("it warns", lambda: "addresses of one family" in caplog.text)
+
+    run(scenario())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("former", "host"), [("old.test", V4), ("old.test", "new.test"), (V4, "new.test")])
+def test_udp_peers_use_the_new_name_of_a_moved_member(names, former, host):
+    """Both names mean the same host, so the former one would work until it leaves DNS."""
+    names["old.test"] = names["new.test"] = [V4]
+    nodes = listed(V4, former)
+    moved = host, nodes[2][1]
+    options = {"entry_type": str, "settings": UDP, "insecure_plaintext": True}
+
+    async def scenario():
+        async with Node(1, nodes, **options) as first, Node(2, nodes, **options) as second:
+            await first.propose("a", timeout_s=30)
+            await first.members.move({2: moved}, timeout_s=30)
+            await eventually("it sends there", lambda: probe.links(first)._members[2].address == moved)
+            await second.propose("b", timeout_s=30)
 
     run(scenario())
 
