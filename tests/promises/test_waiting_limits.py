@@ -10,12 +10,26 @@ from support.waiting import HANG_S, eventually, run
 from tests.machinery import probe
 from tests.machinery.clients import link
 from tests.promises.waits import Box, Owner, Trial
-from totora import Service, Stale
+from totora import (
+    Client,
+    NotYet,
+    Service,
+    Settings,
+    SqliteMachine,
+    Stale,
+    Transactional,
+    command,
+    not_yet,
+    query,
+    wake,
+)
 from totora.facade import own_io
 from totora.raft.api.portal import Portal
 from totora.raft.client.connection import ClusterConnection
 from totora.raft.client.pending import RequestQueue
 from totora.sim import Cluster
+from totora.sim.env.sleepers import Sleepers
+from totora.sim.world import World
 from totora.types import FAR_NS
 
 slow = pytest.mark.slow
@@ -232,6 +246,78 @@ def test_client_keeps_a_node_of_an_earlier_release_after_an_outage(monkeypatch):
         trial.cluster.advance(32)
         assert trial.stream is stream
         assert wait.outcome == "NotYet"
+
+
+async def outcomes_of(waits):
+    return {type(each) for each in await asyncio.gather(*waits, return_exceptions=True)}
+
+
+@slow
+@pytest.mark.parametrize("duration_s", [2, 3, 4])
+def test_slow_command_beside_reads_fails_no_wait(duration_s):
+    class Slow(SqliteMachine):
+        def apply(self, duration_s: int, index: int) -> None:
+            world.hosts[1]._machine_thread.spend(duration_s * 10**9)
+
+        def query(self, waits: bool) -> None:
+            if waits:
+                raise NotYet("nothing has changed")
+
+    async def scenario(world):
+        await world.start_all()
+        node = (await world.elected()).running
+        waits, others = [node.query(True, timeout_s=8 + step / 5) for step in range(20)], []
+        for step in range(70):
+            others.append(node.apply(duration_s) if step == 40 else node.query(False))
+            await world.sleep(0.2)
+        await asyncio.gather(*others)
+        return await outcomes_of(waits)
+
+    world = World(1, size=1, machine=Slow)
+    assert world.run(scenario) == {NotYet}
+
+
+@slow
+@pytest.mark.parametrize("distance_s", [0, 0.04, 0.2])
+def test_slow_answer_runs_once_and_fails_no_other_wait(distance_s):
+    """The report is the repeated query, so nothing confirms the others while it computes its answer."""
+
+    class Shop(Transactional):
+        is_closed: bool = False
+
+        @command
+        def close_day(self) -> None:
+            self.is_closed = True
+            wake(self, "day")
+
+        @query
+        def report(self) -> str:
+            if not self.is_closed:
+                raise not_yet(self, "the day is open", key="day")
+            runs.append(world.sleepers.sleep(25 * 10**9))
+            return "report"
+
+        @query
+        def next_order(self) -> int:
+            raise not_yet(self, "no order", key="order")
+
+    async def scenario(_):
+        async with Client({follower: world.addresses[follower]}, objects=[shop], ports=lambda: ports):
+            report = shop.report.using(timeout_s=60)()
+            await world.sleep(5)
+            waits = [shop.next_order.using(timeout_s=timeout_s)() for timeout_s in (8.5, 9, 13.5, 18, 22)]
+            await world.sleep(2)
+            await shop.close_day()
+            return await report, await outcomes_of(waits)
+
+    runs, shop = [], Shop()
+    with Cluster(2, machine=Shop, settings=Settings(election_min_s=1, election_max_s=2)) as cluster:
+        world = cluster.world
+        world.sleepers, ports = Sleepers(world.loop), world.client_ports(world.fork())
+        (follower,) = cluster.others(cluster.start().leader())
+        cluster.distance(1, 2, distance_s)
+        assert cluster.spawn(scenario).result(within=60) == ("report", {NotYet})
+    assert len(runs) == 1
 
 
 class _Relayed(Exception):
