@@ -22,7 +22,6 @@ from totora import (
     Client,
     ConfigurationError,
     Node,
-    NodeStatus,
     NodeStopped,
     OutcomeUnknown,
     Overloaded,
@@ -241,10 +240,6 @@ def test_client_pins_first_cluster_id(tmp_path: Path) -> None:
         async with client_of(nodes) as client:
             async with running(nodes, tmp_path / "first"):
                 await client.propose("in the first")
-                # The cluster has an ID since its first entry, and the client learns it with the next connection.
-                end = link(client)._connection.end
-                assert end is not None
-                end.give_up("lost")
                 await client.propose("in the first, again")
             async with running(nodes, tmp_path / "second") as started:
                 await started[1].propose("in the second")
@@ -264,10 +259,7 @@ def test_client_waits_for_bootstrap(tmp_path: Path) -> None:
         async with client_of(nodes) as client:
             async with running(nodes, tmp_path):
                 await client.propose("first")
-                status = (await client.statuses(timeout_s=HANG_S))[1]
-                assert isinstance(status, NodeStatus)
-                # The client would learn this with its next connection.
-                link(client)._connection._cluster_id = bytes.fromhex(status.cluster_id or "")
+                await eventually("it knows the cluster", lambda: link(client).cluster_id)
             async with answering(nodes[1], responds_with(b"".join(encode_handshake(welcome)))):
                 await times_out(
                     lambda seconds: client.propose("second", timeout_s=seconds),

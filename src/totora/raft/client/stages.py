@@ -70,6 +70,16 @@ class Sampling(Accepted):
 
 
 @dataclass(slots=True)
+class AskingForCluster:
+    """The client waits for the cluster's ID in its node's status, because the node had none yet at the handshake.
+
+    A move to the leader begins only afterwards.
+    """
+
+    request_id: int
+
+
+@dataclass(slots=True)
 class AskingWhoLeads:
     """The first step of a move to the leader: the client waits for its node's status, which names the leader."""
 
@@ -92,7 +102,7 @@ class Serving(Accepted):
     """
 
     is_leader: bool = False
-    move: AskingWhoLeads | DiallingLeader | None = None
+    move: AskingForCluster | AskingWhoLeads | DiallingLeader | None = None
 
 
 @dataclass(slots=True)

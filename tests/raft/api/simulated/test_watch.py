@@ -322,3 +322,47 @@ def test_step_that_is_cancelled_loses_nothing() -> None:
         await world.stop_all()
 
     play(scenario)
+
+
+def warnings_of(caplog: pytest.LogCaptureFixture) -> list[dict[str, int]]:
+    return [vars(each)["fields"] for each in caplog.records if vars(each).get("event") == "watch_ahead"]
+
+
+@pytest.mark.parametrize("pause_s", [0.05, 20])
+@pytest.mark.parametrize("ahead", [0, 1, 2, 10])
+@pytest.mark.parametrize("at_client", [False, True])
+def test_watch_beyond_the_log_warns_once_and_waits(
+    at_client: bool, ahead: int, pause_s: float, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def scenario(world: World) -> None:
+        await world.start_all()
+        node = (await world.elected()).running
+        await world.sleep(1)
+        last = (await node.propose("0")).index
+        async with client_elsewhere(world) as client:
+            step = asyncio.ensure_future(anext((client if at_client else node).watch(last + ahead)))
+            await world.sleep(pause_s)
+            for number in range(1, 11):
+                await node.propose(f"{number}")
+            assert (await step).value == f"{ahead}"
+        assert warnings_of(caplog) == ([{"index": last + ahead, "last_index": last}] if ahead > 1 else [])
+
+    play(scenario)
+
+
+def test_lagging_node_does_not_warn_of_a_valid_position(caplog: pytest.LogCaptureFixture) -> None:
+    with Cluster(3, entry_type=str) as cluster:
+        lagging = min(cluster.others(cluster.start().leader()))
+        cluster.partition({lagging})
+        entry = [cluster.propose(value, at=cluster.leader()) for value in "abc"][-1]
+        step = cluster.spawn(lambda node: anext(node.watch(entry.index)), at=lagging)
+        cluster.advance(12).heal()
+        assert step.result() == entry
+    assert warnings_of(caplog) == []
+
+
+def test_node_begins_a_watch_without_a_leader() -> None:
+    with Cluster(3, entry_type=str) as cluster:
+        entry = cluster.start().propose("a")
+        cluster.settle().kill(2, 3).advance(5)
+        assert cluster.spawn(lambda node: anext(node.watch(entry.index)), at=1).result(within=0.1) == entry
