@@ -68,6 +68,22 @@ def test_command_line_chooses_by_marks(project, words, expected):
     assert passed(project, *words) == set(expected.split())
 
 
+@pytest.mark.parametrize(
+    ("words", "is_noted"),
+    [
+        ([], True),
+        (["tests"], True),
+        (["tests/test_plain.py"], False),
+        (["tests/test_plain.py::test_plain"], False),
+    ],
+    ids=str,
+)
+def test_marked_file_counts_as_left_out_only_if_its_folder_is_named(project, words, is_noted):
+    (project / "tests/test_sample.py").unlink()
+    (project / "tests/test_plain.py").write_text("def test_plain(): pass")
+    assert ("were left out" in run_pytest(project, *words)) == is_noted
+
+
 @pytest.mark.required
 def test_each_marked_case_is_in_one_share_which_new_cases_do_not_change(project):
     (project / "tests/test_sample.py").write_text(SAMPLE.replace('"abc"', "range(30)"))
