@@ -11,6 +11,7 @@ import pytest
 from support.ports import free_addresses
 from tests.cli.shell import started, totora
 from tests.machinery.certificates import Authority
+from totora.config import is_loopback
 from totora.raft.system.tls import tls_contexts
 from totora.types import format_address
 
@@ -54,6 +55,18 @@ def test_loopback_address_needs_no_certificates(tmp_path: Path) -> None:
     with started(*words, *options_of(authority)):
         assert totora("health", http, "--wait", "60").code == 0
         assert totora("health", http, *options_of(authority)).code == 0
+
+
+@pytest.mark.parametrize("more", [(), ("--insecure-plaintext",)], ids=["alone", "as in 0.15.0"])
+@pytest.mark.parametrize("has_tls", [True, False], ids=["tls", "plain"])
+def test_http_plaintext_opens_the_port_beyond_loopback(tmp_path, has_tls, more):
+    """totora does not take `127.1` for a loopback address, although the system does."""
+    node, http = free_addresses(2).values()
+    words = ("node", "--id", "1", "--nodes", f"1={format_address(node)}", "--data", tmp_path / "data")
+    tls = options_of(Authority(tmp_path / "authority")) if has_tls else ()
+    assert not is_loopback("127.1")
+    with started(*words, *tls, "--http", f"127.1:{http[1]}", "--http-plaintext", *more):
+        assert totora("health", format_address(http), "--wait", "60").lines == ["ok"]
 
 
 class Ready(BaseHTTPRequestHandler):

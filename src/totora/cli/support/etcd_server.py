@@ -27,7 +27,7 @@ def etcd_server(
     return stores[0].listen(
         port.address,
         tls=port.context(options.security),
-        insecure_plaintext=options.security.insecure_plaintext,
+        insecure_plaintext=port.allows_plaintext(options.security),
         advertise=options.etcd_advertise,
         name=options.etcd_name,
         token_ttl_s=options.etcd_token_ttl,

@@ -185,7 +185,7 @@ def node_options(command: Callable[..., None]) -> Callable[..., None]:
                 "Serve metrics, health checks and a page with the state of the cluster on this address. "
                 "A loopback address is only encrypted with --http-cert.",
                 # With encryption, browsers and Prometheus on this host would need certificates.
-                encrypts_loopback=False,
+                is_read_only=True,
             ),
             security_options,
             json_option,
@@ -202,7 +202,7 @@ def etcd_options(command: Callable[..., None]) -> Callable[..., None]:
             listener_options(
                 "etcd",
                 "Also serve etcd's API (version 3) on this address. Without --etcd-cert, it uses the certificates of the node.",
-                encrypts_loopback=True,
+                is_read_only=False,
             ),
             click.option(
                 "--etcd-advertise",
