@@ -91,9 +91,7 @@ def test_ports_are_open_to_ipv6_only_after_the_edit(desk, hosts, kind, is_edited
     assert hosts.usable_ports("[fd00::1]") == [8000, 8080] * is_edited
 
 
-@pytest.mark.parametrize(
-    ("removed", "port"), [(" --http-plaintext", 8000), (" -b 0.0.0.0:8000", 8080)]
-)
+@pytest.mark.parametrize(("removed", "port"), [(" --http-plaintext", 8000), (" -b 0.0.0.0:8000", 8080)])
 def test_probe_finds_what_the_check_on_loopback_misses(desk, hosts, removed, port):
     desk.write("environment", FOR_DJANGO.replace(removed, ""))
     hosts.start_unit("10.0.0.1")
