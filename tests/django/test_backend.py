@@ -51,8 +51,9 @@ def test_features_follow_the_oldest_sqlite_of_the_members(version, is_new):
     call_command("migrate", "contenttypes")  # It removes a column.
     django.contrib.contenttypes.models.ContentType.objects.create(app_label="a", model="b")
     sent = str(connection.queries)
-    assert ("DROP COLUMN" in sent) == {is_new}
-    assert ("RETURNING" in sent) == ({is_new} or django.VERSION >= (6,))
+    # Django 6.1 requires SQLite 3.37, so it no longer asks whether a column can be dropped.
+    assert ("DROP COLUMN" in sent) == ({is_new} or django.VERSION >= (6, 1))
+    assert ("RETURNING" in sent) == {is_new}
     assert bool(connection.ops.force_group_by()) == (tuple(map(int, {version!r}.split("."))) < (3, 39))
 """
     run(CLUSTER + program)
