@@ -104,16 +104,20 @@ def _other_databases(figure: Comparison) -> str:
     return f". {listed(parts)}." if parts else "."
 
 
+def _bookings(results: Results) -> list[Samples]:
+    """Return the rates of the same transaction through SQLAlchemy, with totora and with PostgreSQL."""
+    return [
+        results["tickets"].samples("per_s", system=name, call="book") for name in ("connection", "PostgreSQL")
+    ]
+
+
 def databases(results: Results) -> str:
     """The table that compares totora with other databases."""
     shop = main_figures(results).sqlite_shop
     rivals = [shop.others.get(name) for name in ("psycopg", "rqlite", "dqlite")]
-    booked = [
-        results["tickets"].samples("per_s", system=name, call="book") for name in ("connection", "PostgreSQL")
-    ]
     rows = {
         "reads and writes of a shop, with SQLite methods": [shop.own, *rivals],
-        "small transactions through SQLAlchemy": [*booked, None, None],
+        "small transactions through SQLAlchemy": [*_bookings(results), None, None],
     }
     pages = [
         results["django_pages"].samples("per_s", system=name, load="mix") for name in ("local", "PostgreSQL")
@@ -163,12 +167,16 @@ def _about(samples: Samples, subject: str, text: str) -> str:
 
 
 def headline(results: Results) -> str:
-    """Three rounded figures for the README."""
+    """Three rounded figures for the README, one of them beside that of PostgreSQL."""
     log, failover, _, _ = main_figures(results)
-    booked = results["tickets"].samples("per_s", system="connection", call="book")
+    own, postgresql = _bookings(results)
+    booked = _about(
+        own, "SQLAlchemy", "commits {} transactions per second, each with a read, an update and an insert"
+    )
+    compared = _about(postgresql, "Replicated PostgreSQL", "commits {} in the same run")
     items = _items(
         _about(log.own, "The log", "commits {} small entries per second, with 1,024 in flight"),
-        _about(booked, "SQLAlchemy", "commits {} small transactions per second"),
+        f"{booked} {compared}",
         _about(failover.own, "Failover", "takes {} ms after `kill -9`, but 1 to 2 s after a power failure"),
     )
     method = (

@@ -96,8 +96,9 @@ def test_comparison_has_the_rate_of_a_connection():
     lines = [{"system": name, "call": "book", "per_s": [rate]} for name, rate in rates.items()]
     results.cases["tickets"] = Case(lines=lines)
     assert "SQLAlchemy | 40.0 | 150 |  |  |" in databases(results)
-    assert items_of(headline(results))[1].startswith(
-        "SQLAlchemy commits about 40 small transactions per second"
+    assert items_of(headline(results))[1] == (
+        "SQLAlchemy commits about 40 transactions per second, each with a read, an update and an insert. "
+        "Replicated PostgreSQL commits about 150 in the same run."
     )
 
 

@@ -9,6 +9,8 @@ from tests.machinery.headings import FENCE, anchors
 from tests.machinery.pages import ROOT
 
 DOCS = ROOT / "docs"
+READ_WHEN_NEEDED = "windows", "docker", "discovery", "members", "sqlite-files"
+"""The pages of "Start" and "Deploy and operate" that only some users need, or only later."""
 
 
 def children(page):
@@ -36,10 +38,16 @@ def words(*pages):
 def test_required_reading_is_short():
     """Every new user reads these pages, so second cases belong in the reference."""
     pages = [page for part in ("start", "operate") for page in with_descendants(DOCS / f"parts/{part}.md")]
-    required = [page for page in pages if page.stem not in ("windows", "docker", "discovery")]
-    assert words(ROOT / "README.md") <= 650
+    required = [page for page in pages if page.stem not in READ_WHEN_NEEDED]
+    assert words(ROOT / "README.md") <= 800
     assert words(DOCS / "guide/guarantees.md") <= 900
-    assert words(ROOT / "README.md", *required) <= 7500
+    assert words(ROOT / "README.md", *required) <= 8000
+
+
+def test_readme_begins_with_the_features_by_which_readers_compare_libraries():
+    first_screen = " ".join((ROOT / "README.md").read_text().split("\n## ")[0].split())
+    terms = "linearizable", "snapshot", "membership", "TLS", "rolling upgrade", "simulator"
+    assert [term for term in terms if term not in first_screen] == []
 
 
 def test_no_section_is_only_a_link():

@@ -1,24 +1,15 @@
 """The annotations of public callables resolve at run time, because frameworks and validators read them."""
 
 import inspect
-import re
 from importlib import import_module
-from pathlib import Path
 from typing import get_type_hints
 
 import pytest
 
+from tests.released.interface import MODULES
 from totora.ports import Observer
 
 pytestmark = pytest.mark.slow
-
-REFERENCE = Path(__file__).parents[2] / "docs/reference.md"
-MODULES = sorted(
-    {
-        "totora",
-        *re.findall(r"^\| `(totora[.\w]*)`", REFERENCE.read_text("utf-8"), re.MULTILINE),
-    }
-)
 
 NEED_THE_CORE = {Observer.opened, Observer.stepped}
 """Their annotations name the consensus core, which clients must not load with `totora.ports`."""
