@@ -5,6 +5,7 @@ import pytest
 from totora import Settings, Unavailable
 from totora.offline.rescue import rescue
 from totora.raft.links import tcp, udp
+from totora.raft.system.log_messages import message_of
 from totora.raft.wire.handshake import Refusal, check_hello
 from totora.sim.checks.edited_list import EditedList
 from totora.sim.world import SEGMENT_BYTES, World
@@ -53,6 +54,29 @@ def test_nodes_of_a_longer_list_say_how_to_join(settings):
         ]
         assert sorted(fields["node"] for fields in logged(world, "not_founding")) == [2, 3]
         assert "totora members add 3" in world.hosts[3].running.status().why
+
+    World(1, settings=settings).run(scenario)
+
+
+@pytest.mark.slow
+def test_node_that_was_first_started_alone_says_how_to_join_the_others(settings):
+    async def scenario(world):
+        await (await start(world, 3, [3])).read_index(timeout_s=30)
+        await world.hosts[3].stop()
+        first, _ = [await start(world, id, [1, 2, 3]) for id in (1, 2)]
+        await first.propose("real data", timeout_s=30)
+        await start(world, 3, [1, 2, 3])
+        (fields,) = logged(world, "listed_not_members")
+        advice = message_of("listed_not_members", fields)
+        assert "If they have your data, keep it: move this node's directory away" in advice
+        assert "empty" not in advice
+        await world.hosts[3].stop()
+        world.hosts[3].wipe()
+        world.hosts[3].joins = True
+        third = await world.hosts[3].start()
+        await first.members.remove(3, timeout_s=30)
+        await first.members.add(3, world.addresses[3], timeout_s=30)
+        assert [entry.value async for entry in third.entries()] == ["real data"]
 
     World(1, settings=settings).run(scenario)
 
