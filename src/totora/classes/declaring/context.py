@@ -12,6 +12,7 @@ from ...errors import ConfigurationError, VersionTooNew
 from ...rules import Rule
 from ...state.machine.moment import Moment
 from ...state.methods.call import Call
+from ...state.methods.machines import calls_of
 from ...state.methods.parameters import require_arguments
 from ..transactions.randomness import Random
 from ..transactions.running import follows, running_here
@@ -52,6 +53,11 @@ class Context:
         if not hasattr(replica, "__totora__"):
             raise TypeError(
                 f"Context takes the replicated object, as in Context(self), not {type(replica).__name__}"
+            )
+        if calls_of(replica) is not None:
+            raise ConfigurationError(
+                "Context is only for replicated objects: a SQLite method uses the clock, uuid4 and random directly, "
+                "and examples/outbox_service.py shows what replaces a timer"
             )
         replica = object_to_change(replica, "a Context")
         running, transaction = running_here(), current()

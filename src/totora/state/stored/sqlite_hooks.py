@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from typing import Final, NamedTuple
 
 from .readers import QueryThreads
@@ -19,6 +20,9 @@ class SqliteHooks(NamedTuple):
         data then.
     watch_stop: interrupt and undo commands and migrations once the given function returns true. Called before `open`.
     watch_query: interrupt the SQL of the next query once the given function returns true.
+    opening: surrounds the call of `open`, and raises ConfigurationError if a subclass has not opened the database.
+    committing: extends the result of `transaction`, so that its block commits even if a subclass has replaced it.
+    close: closes the database, if the method `close` of a subclass has not.
     use_rules: the next commands and migrations have this feature level. After `open` and `restore`, the latest applies.
     try_version: run the migrations up to a version at a feature level, and undo them. Returns their error, or None.
         Its last argument tells whether the trial is abandoned.
@@ -37,6 +41,9 @@ class SqliteHooks(NamedTuple):
     reports_damage: bool
     watch_stop: Callable[[Callable[[], bool]], None]
     watch_query: Callable[[Callable[[], bool]], None]
+    opening: Callable[[], AbstractContextManager[None]]
+    committing: Callable[[AbstractContextManager[object]], AbstractContextManager[object]]
+    close: Callable[[], None]
     use_rules: Callable[[int], None]
     try_version: Callable[[int, int, Callable[[], bool]], str | None]
     problem: Callable[[], str | None]
@@ -53,6 +60,9 @@ NO_HOOKS: Final = SqliteHooks(
     reports_damage=False,
     watch_stop=lambda _: None,
     watch_query=lambda _: None,
+    opening=nullcontext,
+    committing=lambda manager: manager,
+    close=lambda: None,
     use_rules=lambda _: None,
     try_version=lambda _version, _rules, _is_abandoned: None,
     problem=lambda: None,
