@@ -100,13 +100,10 @@ def machine_in(found: Any) -> ServiceMachine | None:
     return ServiceMachine(found, None) if is_state_machine(found) and not is_listed(found) else None
 
 
-def objects_in(found: Any, what: str = "this command") -> list[Any]:
-    """Return the replicated objects in a result of `import_named`. Raises Failed if it is a state machine.
-
-    what: the command or option that needs objects, for the message.
-    """
+def objects_in(found: Any) -> list[Any]:
+    """Return the replicated objects in a result of `import_named`. Raises Failed if it is a state machine."""
     if (machine := machine_in(found)) is not None:
-        raise Failed(f"{what} is only for replicated objects, and {machine.name} is a state machine")
+        raise Failed(f"this command is only for replicated objects, and {machine.name} is a state machine")
     if isinstance(found, Service):
         return list(found.objects)
     return list(found) if isinstance(found, Iterable) else [found]
