@@ -334,7 +334,7 @@ def test_flask_view_and_sql_commands_of_the_guide(tmp_path):
     page = guide("sqlite")
     (tmp_path / "store.py").write_text(block(page, "python", "class Library").partition("with ")[0])
     (tmp_path / "web.py").write_text(block(page, "py", "Flask"))
-    post = "from web import app; print(app.test_client().post('/books', data={'title': 'Emmma'}).status)"
+    post = "from web import app; print(app.test_client().post('/books', data={'title': ' Emma'}).status)"
     titles = "from store import library; print(library.titles.wait())"
     steps = f'python -c "{post}"', block(page, "sh", "totora sql"), f'python -c "{titles}"'
     (tmp_path / "steps.sh").write_text("\n".join(("flask --app web routes", *steps)))
