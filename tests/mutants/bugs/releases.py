@@ -22,8 +22,11 @@ from totora.raft.storage.identity import DataDirectory
 from totora.schema import additions, migration_history
 from totora.schema.catalog import Catalog
 from totora.schema.compatibility import SchemaComparison
+from totora.schema.method_matching import MethodMatching
 from totora.schema.migration_history import MigrationHistory
 from totora.schema.upgrade import Upgrade
+from totora.sqlite.methods.store import RecordedStore
+from totora.state.execution.other_releases import CallAdmission
 
 __all__ = ["BUGS"]
 
@@ -214,5 +217,30 @@ BUGS: Final = (
         (HiddenFields.complete, "self._require_kept_items()", "pass"),
         "test_old_caller_may_move_delete_or_overwrite_a_value",
         "design/schemas.md#calls-between-releases",
+    ),
+    _bug(
+        "methods_are_read_by_position",
+        "A command of SQLite methods runs at a leader that understands all its arguments.",
+        (CallAdmission.admit, "not message.caller or", "True or"),
+        "test_late_caller_of_a_release_that_was_taken_back_is_refused",
+        "design/schemas.md#sqlite-methods",
+    ),
+    _bug(
+        "result_of_a_method_is_not_checked",
+        "A command of SQLite methods is undone if its caller would misread its result.",
+        (MethodMatching.readable, "self.risks and", "False and"),
+        "test_result_that_would_be_misread_is_refused_without_an_effect",
+        "design/schemas.md#sqlite-methods",
+    ),
+    _bug(
+        "key_keeps_the_result_of_its_first_caller",
+        "An idempotency key keeps the whole result, whichever release asks first.",
+        (
+            RecordedStore._keep_key,
+            "Outcome(entry.result,",
+            'Outcome(getattr(entry, "answer", None) or entry.result,',
+        ),
+        "test_key_keeps_the_whole_result_whichever_release_asks_first",
+        "design/schemas.md#sqlite-methods",
     ),
 )

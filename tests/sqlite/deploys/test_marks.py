@@ -1,5 +1,7 @@
 """When an addition to SQLite methods still needs a mark, and what `check_upgrade` says about a release."""
 
+from contextlib import closing
+
 import pytest
 
 from support.ports import free_addresses
@@ -14,8 +16,18 @@ from tests.sqlite.deploys.edits import (
     release,
 )
 from tests.sqlite.deploys.site import former_level, run
-from totora import ConfigurationError, Node, Settings, SqliteMachine, VersionTooNew, check_upgrade, command
+from totora import (
+    Client,
+    ConfigurationError,
+    Node,
+    Settings,
+    SqliteMachine,
+    VersionTooNew,
+    check_upgrade,
+    command,
+)
 from totora import migration as migration_mark
+from totora.sqlite import SqlDatabase
 
 MIGRATION = migration(2, PRICE)
 UNMARKED = {"command": (method(PAY),), "parameter": GUESTS}
@@ -165,3 +177,24 @@ def test_check_warns_of_a_changed_result(replacements, directory):
 def test_check_refuses_what_the_members_would_refuse(directory):
     with pytest.raises(ConfigurationError, match=r"(?s)Store\.pay is new.*`totora finalize`"):
         check_upgrade(directory, machine=release(MIGRATION, method(PAY)).Store())
+
+
+# -- the default service
+
+
+@pytest.mark.slow
+def test_default_service_gains_methods_and_keeps_its_clients(tmp_path):
+    class WithMethods(SqlDatabase):
+        @command
+        def add(self) -> None:
+            self.db.execute("INSERT INTO visits VALUES (1)")
+
+    nodes, settings = free_addresses(1), Settings(hold=True, segment_bytes=1 << 20)
+    with Node(1, nodes, machine=(database := SqlDatabase()), data_dir=tmp_path, settings=settings):
+        with closing(database.connect()) as db, db:
+            db.execute("CREATE TABLE visits (at)")
+    methods = type("SqlDatabase", (WithMethods,), {})()
+    with Node(1, nodes, machine=methods, data_dir=tmp_path, settings=settings):
+        methods.add.wait()
+        with Client(nodes, machine=(database := SqlDatabase())), closing(database.connect()) as db:
+            assert db.execute("SELECT count(*) FROM visits").fetchall() == [(1,)]

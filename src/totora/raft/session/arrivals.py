@@ -47,7 +47,7 @@ class Executes(Protocol):
 
 
 class Admits(Protocol):
-    """Checks the calls of callers that run another release of the program (`classes.node.requests.admission`)."""
+    """Checks the calls of callers that run another release of the program (`state.execution.other_releases`)."""
 
     def for_leader(self, message: Propose) -> Propose: ...
 
