@@ -190,9 +190,9 @@ def test_default_service_gains_methods_and_keeps_its_clients(tmp_path):
             self.db.execute("INSERT INTO visits VALUES (1)")
 
     nodes, settings = free_addresses(1), Settings(hold=True, segment_bytes=1 << 20)
-    with Node(1, nodes, machine=(database := SqlDatabase()), data_dir=tmp_path, settings=settings):
-        with closing(database.connect()) as db, db:
-            db.execute("CREATE TABLE visits (at)")
+    node = Node(1, nodes, machine=(database := SqlDatabase()), data_dir=tmp_path, settings=settings)
+    with node, closing(database.connect()) as db, db:
+        db.execute("CREATE TABLE visits (at)")
     methods = type("SqlDatabase", (WithMethods,), {})()
     with Node(1, nodes, machine=methods, data_dir=tmp_path, settings=settings):
         methods.add.wait()

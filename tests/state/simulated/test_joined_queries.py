@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from functools import partial
 
 import msgspec
@@ -180,6 +181,22 @@ def test_query_of_another_thread_is_refused_while_a_group_is_open(has_loop):
         with ThreadPoolExecutor(1) as pool:
             call = pool.submit(asyncio.run, on_other_loop()) if has_loop else pool.submit(node.query, Ask(2))
             assert isinstance(call.exception(), ConfigurationError)
+        assert group_sizes(node) == [1]
+        assert await first == 1
+
+    run(scenario)
+
+
+def test_query_on_another_loop_of_the_same_thread_is_refused_while_a_group_is_open():
+    """This happens if a fixture of pytest-asyncio has another `loop_scope` than its test."""
+
+    async def scenario(world, node):
+        first = node.query(Ask(1))
+        with closing(asyncio.SelectorEventLoop()) as other:
+            asyncio._set_running_loop(other)
+            refused = node.query(Ask(2))
+            asyncio._set_running_loop(world.loop)
+        assert isinstance(refused.exception(), ConfigurationError)
         assert group_sizes(node) == [1]
         assert await first == 1
 
