@@ -10,6 +10,7 @@ WAYS = {
     "apply": lambda node: node.apply("bonus"),
     "propose": lambda node: node.propose("bonus"),
     "append": lambda node: node.append(["bonus"]),
+    "submit_command": lambda node: node.submit_command("bonus", lambda _: None),
 }
 
 
@@ -48,8 +49,8 @@ def test_command_from_apply_is_logged_once_for_each_start(way, caplog):
 def test_caller_may_send_the_next_command(caplog):
     async def order(node):
         await node.apply("order")
-        await asyncio.gather(*(send(node) for send in WAYS.values()))
+        await asyncio.gather(*filter(None, [send(node) for send in WAYS.values()]))
 
     with cluster_with(lambda _: None) as cluster:
         cluster.start().call(order)
-        assert (cluster.query(None), count_warnings(caplog)) == (30, 0)
+        assert (cluster.advance(1).query(None), count_warnings(caplog)) == (40, 0)
