@@ -81,6 +81,21 @@ def test_node_that_was_first_started_alone_says_how_to_join_the_others(settings)
     World(1, settings=settings).run(scenario)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("removed", [[3], [2, 3]])
+def test_node_that_lists_former_members_is_not_told_to_give_up_its_data(removed, settings):
+    async def scenario(world):
+        first, *_ = [await start(world, id, [1, 2, 3]) for id in (1, 2, 3)]
+        for id in removed:
+            await first.members.remove(id, timeout_s=30)
+        await world.hosts[1].stop()
+        await start(world, 1, [1, 2, 3])
+        (fields,) = logged(world, "listed_not_members")
+        assert fields["advice"].startswith("Remove them from the list")
+
+    World(1, settings=settings).run(scenario)
+
+
 async def list_later_member(world):
     first = await start(world, 4, [4])
     world.hosts[1].joins = True
