@@ -49,7 +49,8 @@ def test_command_from_apply_is_logged_once_for_each_start(way, caplog):
 def test_caller_may_send_the_next_command(caplog):
     async def order(node):
         await node.apply("order")
-        await asyncio.gather(*filter(None, [send(node) for send in WAYS.values()]))
+        sent = [send(node) for send in WAYS.values()]
+        await asyncio.gather(*(each for each in sent if each is not None))
 
     with cluster_with(lambda _: None) as cluster:
         cluster.start().call(order)

@@ -9,7 +9,7 @@ from ...errors import ConfigurationError
 from ...raft.wire.results import listed
 from ...schema.decoding import decoder_of
 from ...schema.hints import custom_types, refused
-from ...schema.matching import Matching, Mismatch, Purpose, matching_of
+from ...schema.matching import Matching, Mismatch, NewMatching, Purpose, matching_of
 from ...schema.models import is_model
 from ...schema.schema import Schema
 from ...schema.schema_reader import schema_of, unsupported
@@ -64,7 +64,7 @@ def result_translation(schema: Schema) -> ToStored:
     return ToStored(schema, 1) if any(record.is_closed for record in schema.records) else ToStored(schema)
 
 
-def read_result(values: bytes, written: bytes, read: bytes, kind: type[Matching] = Matching) -> bytes:
+def read_result(values: bytes, written: bytes, read: bytes, kind: NewMatching = Matching) -> bytes:
     """Convert the encoded result of one call from the schema `written` to the schema `read`.
 
     The result stays unchanged if a schema is empty, which means unknown. Raises Mismatch if the two do not fit.
