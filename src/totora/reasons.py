@@ -59,7 +59,6 @@ class Reason(StrEnum):
 
     # These reasons belong to errors that are never sent to another process.
     OTHER_STORED_TYPE = "other_stored_type"  # A data directory has entries of another type.
-    OTHER_SCRIPTS = "other_scripts"  # The record of the scripts that have run does not confirm the program's.
     NO_CLUSTER = "no_cluster"  # A service has no addresses of nodes.
     NOT_JSON = "not_json"
     NEEDS_RESTART = "needs_restart"  # The node can start again once an operator has removed the cause.

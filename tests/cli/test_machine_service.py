@@ -116,8 +116,8 @@ def test_dev_advises_to_delete_its_data_after_an_edit_of_the_tables(project, tmp
     assert run_with(METHODS).code == 0
     edited = METHODS.replace("(number)", "(number INTEGER)")
     refused = run_with(edited)
-    assert f"the tables in {tmp_path / 'data' / 'dev'} " in refused.err
-    assert (refused.code, "delete that directory" in refused.err, "member" in refused.err) == (1, True, False)
+    assert f"the tables of {tmp_path / 'data' / 'dev'} " in refused.err
+    assert (refused.code, "With --dev, you can instead delete that directory" in refused.err) == (1, True)
     shutil.rmtree(tmp_path / "data" / "dev")
     assert run_with(edited).code == 0
 

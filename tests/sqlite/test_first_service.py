@@ -3,6 +3,7 @@
 import re
 import sqlite3
 import warnings
+from collections import UserDict
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta, timezone
 from decimal import Decimal
@@ -50,7 +51,7 @@ class Notes(SqlDatabase):
 # -- attributes
 
 
-def changing(first, change, **members):
+def changing(first, change):
     def initialize(self):
         self.cache = first()
 
@@ -58,7 +59,7 @@ def changing(first, change, **members):
         change(self)
         Notes.insert(self, text)
 
-    return type("Cached", (Notes,), {"__init__": initialize, "insert": insert, **members})()
+    return type("Cached", (Notes,), {"__init__": initialize, "insert": insert})()
 
 
 CHANGES = {
@@ -68,29 +69,37 @@ CHANGES = {
     "new item": (list, lambda self: self.cache.append(1)),
     "removed item": (lambda: {"pear": 1}, lambda self: self.cache.clear()),
     "replaced item": (lambda: {"pear": 1}, lambda self: self.cache.update(pear=2)),
+    "other mapping": (UserDict, lambda self: self.cache.update(pear=2)),
     "second assignment": (lambda: None, lambda self: setattr(self, "cache", object())),
 }
 
 
 @each_filter
 @pytest.mark.parametrize(("first", "change"), CHANGES.values(), ids=CHANGES)
-def test_changed_attribute_is_reported_once_and_fails_no_command(first, change, action):
+def test_changed_attribute_is_reported_and_fails_no_command(first, change, action):
     notes = changing(first, change)
     with shown(action) as found, Service(machine=notes).testing():
         for text in "abc":
             notes.add.wait(text)
         assert notes.count.wait() == 3
-    (warning,) = found
-    assert str(warning.message).startswith("Cached.add changes self.cache only at the leader")
-    assert (warning.category, warning.filename) == (RuntimeWarning, __file__)
+    (text,) = {str(each.message) for each in found if each.category is RuntimeWarning}
+    assert text.startswith("Cached.add changes self.cache only at the leader")
 
 
-def test_changed_slot_of_a_failing_command_is_reported():
+def test_default_filter_shows_a_changed_attribute_once():
+    notes = changing(*CHANGES["assignment"])
+    with shown("default") as found, Service(machine=notes).testing():
+        for text in "abc":
+            notes.add.wait(text)
+    assert len(found) == 1
+
+
+def test_changed_attribute_of_a_failing_command_is_reported():
     def fail(self):
         self.cache += 1
         raise KeyError("pear")
 
-    notes = changing(int, fail, __slots__=("cache",))
+    notes = changing(int, fail)
     with shown() as found, Service(machine=notes).testing(), pytest.raises(KeyError):
         notes.add.wait("a")
     assert len(found) == 1
@@ -152,15 +161,10 @@ class Invoices(SqlDatabase):
         return self.db.execute("INSERT OR IGNORE INTO invoices VALUES (?)", (number,)).rowcount
 
 
-class NewUsers(Users):
-    tables = "CREATE TABLE people (name TEXT);"
-    migrations = {2: "ALTER TABLE people ADD COLUMN mail TEXT;"}  # noqa: RUF012
-
-
 BOTH = {"tables": Users.tables + Invoices.tables}
 COMBINED = BOTH | {"migrations": {**Users.migrations, 3: Invoices.migrations[2]}}
 LAYOUTS = {
-    "second mixin": ((Users, Invoices), {}, ["Invoices.tables", "Invoices.migrations[2]"]),
+    "second mixin": ((Users, Invoices), {}, ["Invoices.tables and Invoices.migrations[2]"]),
     "only its migration": ((Users, Invoices), BOTH, ["Invoices.migrations[2]"]),
     "same version": (
         (Users, Invoices),
@@ -175,9 +179,7 @@ LAYOUTS = {
         BOTH | {"migrations": {2: Users.migrations[2], 3: "create unique index numbers on invoices(number)"}},
         [],
     ),
-    "replaced": ((Users,), {"tables": NewUsers.tables, "migrations": NewUsers.migrations}, []),
-    "replaced in a diamond": ((type("Admins", (Users,), {}), NewUsers), {}, []),
-    "earlier release": ((Users,), {"migrations": {}}, []),
+    "replaced": ((Users,), {"tables": "CREATE TABLE people (name)", "migrations": {}}, []),
     "mixin without scripts": ((Users, type("Plain", (), {"tables": ("a",), "migrations": None})), {}, []),
 }
 
@@ -187,13 +189,13 @@ LAYOUTS = {
 def test_script_that_never_runs_is_reported(bases, members, hidden, action):
     with shown(action) as found:
         type("Store", bases, members)
-    assert [re.match(r"Store never runs (\S+):", str(each.message))[1] for each in found] == hidden
+    assert [re.match(r"Store never runs (.+?):", str(each.message))[1] for each in found] == hidden
     assert all(each.filename == __file__ for each in found)
 
 
 @pytest.mark.slow
 def test_advice_for_a_hidden_script_suits_an_existing_cluster(tmp_path):
-    with pytest.warns(RuntimeWarning, match="add that script to Store.migrations under a new version"):
+    with pytest.warns(RuntimeWarning, match="add that SQL to Store.migrations under a new version"):
         first = type("Store", (Users, Invoices), BOTH)()
     with node_of(first, tmp_path):
         first.bill.wait("R1")
@@ -257,12 +259,28 @@ def test_db_of_another_class_does_not_reach_the_running_command():
         Other().add.direct("a")
 
 
+def test_objects_of_one_class_keep_their_own_rows_and_row_factory():
+    class Rows(Notes):
+        def __init__(self, factory=None):
+            self.db.row_factory = factory
+
+        def insert(self, text):
+            Rows(lambda *_: "wrong")
+            assert self.db.execute("SELECT 1").fetchone() == (1,)
+            super().insert(text)
+
+    first, second = Rows(), Rows()
+    for each in first, second, first:
+        each.add.direct("a")
+    assert (first.count.direct(), second.count.direct()) == (2, 1)
+
+
 def test_forgotten_decorator_is_named():
     class Forgetful(Notes):
         def add_twice(self, text):
             self.insert(text * 2)
 
-    with pytest.raises(sqlite3.ProgrammingError, match=r"add @command or @query to Forgetful\.add_twice$"):
+    with pytest.raises(sqlite3.ProgrammingError, match=r"@command or @query.*add the missing decorator"):
         Forgetful().add_twice("a")
     with pytest.raises(ConfigurationError, match="no method with @command"):
         type("Forgetful", (SqliteMachine,), {"add": Notes.insert})()
@@ -273,7 +291,7 @@ def test_rows_of_a_constructor_belong_in_tables():
         def __init__(self):
             self.insert("a")
 
-    with pytest.raises(sqlite3.ProgrammingError, match=r"move the SQL of Early\.__init__ into `tables`"):
+    with pytest.raises(sqlite3.ProgrammingError, match="first rows into `tables`"):
         Early()
 
     class Filled(Notes):

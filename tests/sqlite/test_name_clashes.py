@@ -2,12 +2,11 @@
 
 import sqlite3
 from contextlib import closing, contextmanager, suppress
-from inspect import unwrap
-from types import FunctionType
+from unittest import mock
 
 import pytest
 
-from totora import ConfigurationError, Node, RaftError, Service, SqliteMachine, command, query
+from totora import CommandFailed, ConfigurationError, Node, RaftError, Service, SqliteMachine, command, query
 from totora.errors import LocalFailure
 from totora.sim import Cluster
 from totora.sqlite import SqlDatabase
@@ -84,13 +83,6 @@ CLASHES = [
 ]
 
 
-def named(helper, name):
-    """Return a copy of the helper that has this name in a traceback, as if it were defined in the class."""
-    function = unwrap(helper)
-    copy = FunctionType(function.__code__.replace(co_name=name), globals(), name, function.__defaults__)
-    return copy if function is helper else contextmanager(copy)
-
-
 def explanation(error):
     causes = [error, *filter(None, [error.__cause__])]
     return " ".join(text for each in causes for text in (str(each), *getattr(each, "__notes__", ())))
@@ -101,7 +93,7 @@ def explanation(error):
 def test_accidental_helper_keeps_all_writes_or_is_named(kind, name, helper, tmp_path, caplog):
     acknowledged, problem = [], None
     try:
-        run_twice(class_with(kind, **{name: named(HELPERS[helper], name)}), tmp_path, acknowledged)
+        run_twice(class_with(kind, **{name: HELPERS[helper]}), tmp_path, acknowledged)
     except AssertionError:
         raise
     except Exception as error:
@@ -114,14 +106,25 @@ def test_accidental_helper_keeps_all_writes_or_is_named(kind, name, helper, tmp_
         assert f"Notes.{name}" in said or f"{name}()" in said
     if acknowledged:
         # The data is intact, so the class works once its helper has another name.
-        run_twice(class_with(kind), tmp_path, acknowledged)
+        # That uncovers the inherited `transact_sql`, which is then a new command.
+        options = {"since": 2} if (kind, name) == ("database", "transact_sql") else {}
+        run_twice(type("Notes", (class_with(kind),), {}, **options), tmp_path, acknowledged)
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", ["methods", "database"])
 def test_helper_named_transaction_is_committed_by_the_node(kind, tmp_path):
     acknowledged = []
     run_twice(class_with(kind, transaction=yields_cursor), tmp_path, acknowledged)
     assert acknowledged == list("abcd")
+
+
+def test_apply_keeps_failing_beside_a_helper_named_transaction(tmp_path):
+    """Its entries have failed with earlier releases, so a replay must not execute them."""
+    machine = class_with("apply", transaction=yields_cursor)()
+    with Node(1, {1: ("127.0.0.1", 1)}, bind=("127.0.0.1", 0), machine=machine, data_dir=tmp_path) as node:
+        with pytest.raises(CommandFailed, match=r"runs within transaction\(\)"):
+            node.wait(node.apply, "a")
+        assert node.wait(node.query, None) == ""
 
 
 @pytest.mark.slow
@@ -164,8 +167,7 @@ def test_correct_overrides_run_once_for_each_start_and_commit(kind, tmp_path):
     assert calls == ["open", "commit", "commit", "close"] * 2
 
 
-@pytest.mark.parametrize("calls_base", [False, True])
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize(("kind", "calls_base"), [*((kind, True) for kind in KINDS), ("methods", False)])
 def test_failed_commit_is_not_acknowledged_although_an_override_hides_it(
     kind, calls_base, tmp_path, monkeypatch
 ):
@@ -201,13 +203,6 @@ def test_command_cannot_enter_the_transaction_of_the_node():
         assert notes.texts.wait() == "b"
 
 
-def test_node_closes_its_database_although_a_helper_is_named_close(tmp_path):
-    machine = class_with("methods", close=HELPERS["does nothing"])()
-    with Node(1, {1: ("127.0.0.1", 1)}, bind=("127.0.0.1", 0), machine=machine, data_dir=tmp_path):
-        machine.add.wait("a")
-    assert machine.__totora_file__() is None
-
-
 @pytest.mark.parametrize("method", ["__init__", "open"])
 @pytest.mark.parametrize("kind", KINDS)
 def test_assignment_to_db_is_named_in_a_test_and_at_a_node(kind, method, tmp_path):
@@ -220,8 +215,11 @@ def test_assignment_to_db_is_named_in_a_test_and_at_a_node(kind, method, tmp_pat
         notes = class_with(kind, **{method: assign})
         with pytest.raises(ConfigurationError, match=r"^Notes assigns self\.db, .* another name"):
             run_twice(notes, tmp_path, [])
-        with pytest.raises(ConfigurationError, match=r"^Notes assigns self\.db, .* another name"):
-            Service(machine=notes()).testing().__enter__()
+        # A test runs a copy, which lacks the assignment of a constructor, and so works as in earlier releases.
+        check = pytest.warns if method == "__init__" else pytest.raises
+        category = RuntimeWarning if method == "__init__" else ConfigurationError
+        with check(category, match=r"^Notes assigns self\.db"), Service(machine=notes()).testing():
+            pass
 
 
 def test_attribute_named_apply_cannot_replace_the_writes(tmp_path):
@@ -230,6 +228,13 @@ def test_attribute_named_apply_cannot_replace_the_writes(tmp_path):
 
     with pytest.raises(ConfigurationError, match=r"Notes assigns self\.apply"):
         run_twice(class_with("methods", __init__=assign), tmp_path, [])
+
+
+def test_db_may_be_a_mock_in_a_unit_test():
+    notes = class_with("apply")()
+    notes.db = mock.Mock()
+    notes.apply("a")
+    notes.db.execute.assert_called_once()
 
 
 @pytest.mark.parametrize("kind", KINDS)

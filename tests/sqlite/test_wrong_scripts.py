@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import shutil
+import warnings
 from dataclasses import replace
 
 import pytest
@@ -23,7 +24,9 @@ REFUSAL = "built by other `tables` or `migrations`"
 
 
 def edited(kind, **scripts):
-    return type(kind.__name__, (kind,), scripts)
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", ".* never runs")  # The scripts of the base are replaced on purpose.
+        return type(kind.__name__, (kind,), scripts)
 
 
 UniqueLedger = edited(Ledger, tables=Ledger.tables.replace("TEXT", "TEXT UNIQUE"))

@@ -1,5 +1,6 @@
 """When an addition to SQLite methods still needs a mark, and what `check_upgrade` says about a release."""
 
+import warnings
 from contextlib import closing
 
 import pytest
@@ -126,8 +127,10 @@ def test_other_class_is_refused_for_its_commands():
     run(scenario, size=1)
 
 
-def test_migration_method_gets_a_warning():
-    with pytest.warns(RuntimeWarning, match=r"Store\.add_price never runs") as caught:
+@pytest.mark.parametrize("action", ["always", "error"])
+def test_migration_method_gets_a_warning(action):
+    with pytest.warns(RuntimeWarning, match=r"Store\.add_price never runs") as caught:  # noqa: PT031
+        warnings.simplefilter(action)
 
         class Store(SqliteMachine):
             @migration_mark(2)

@@ -56,8 +56,7 @@ class Context:
             )
         if calls_of(replica) is not None:
             raise ConfigurationError(
-                "Context is only for replicated objects: a SQLite method uses the clock, uuid4 and random directly, "
-                "and examples/outbox_service.py shows what replaces a timer"
+                "Context is only for replicated objects: a SQLite method uses the clock, uuid4 and random directly"
             )
         replica = object_to_change(replica, "a Context")
         running, transaction = running_here(), current()

@@ -38,3 +38,15 @@ def warn_at_users_line(text: str) -> None:
     else:
         shown = vars(sys.modules[line.module]).setdefault("__warningregistry__", {})
         warnings.warn_explicit(text, RuntimeWarning, line.file, line.number, line.module, shown)
+
+
+def warn_without_raising(text: str) -> None:
+    """Warn of a likely mistake like `warn_at_users_line`. If a filter turns the warning into an error, show it instead.
+
+    The user's code may be correct, so a filter must not fail its command, or the start of its node.
+    """
+    try:
+        warn_at_users_line(text)
+    except RuntimeWarning as warning:
+        line = users_line() or Line(__file__, 0, __name__)
+        warnings.showwarning(warning, RuntimeWarning, line.file, line.number)

@@ -48,8 +48,9 @@ class ScriptsFile:
             raise ConfigurationError(
                 f"the tables of {disk.path} have version {stored.version}, and were built by other `tables` or "
                 "`migrations` than those of this program: keep the scripts of earlier releases as they were, and put a "
-                f"change into migrations[{stored.version + 1}]. If only this member has run wrong scripts, remove "
-                f"{SCRIPTS} and machine/ from that directory, or replace the member if it has a snapshot"
+                f"change into migrations[{stored.version + 1}]. With --dev, you can instead delete that directory, and "
+                f"start with empty tables. If only one member of a real cluster has run wrong scripts, remove {SCRIPTS} "
+                "and machine/ from its directory, or replace the member if it has a snapshot"
             )
         self._version = stored.version
 

@@ -20,9 +20,8 @@ class SqliteHooks(NamedTuple):
         data then.
     watch_stop: interrupt and undo commands and migrations once the given function returns true. Called before `open`.
     watch_query: interrupt the SQL of the next query once the given function returns true.
-    opening: surrounds the call of `open`, and raises ConfigurationError if a subclass has not opened the database.
-    committing: extends the result of `transaction`, so that its block commits even if a subclass has replaced it.
-    close: closes the database, if the method `close` of a subclass has not.
+    opening: surrounds the call of `open`, and raises ConfigurationError if a name of a subclass clashes with it or `db`.
+    committing: extends the result of `transaction`, so that an override cannot lose the writes of its block.
     use_rules: the next commands and migrations have this feature level. After `open` and `restore`, the latest applies.
     try_version: run the migrations up to a version at a feature level, and undo them. Returns their error, or None.
         Its last argument tells whether the trial is abandoned.
@@ -43,7 +42,6 @@ class SqliteHooks(NamedTuple):
     watch_query: Callable[[Callable[[], bool]], None]
     opening: Callable[[], AbstractContextManager[None]]
     committing: Callable[[AbstractContextManager[object]], AbstractContextManager[object]]
-    close: Callable[[], None]
     use_rules: Callable[[int], None]
     try_version: Callable[[int, int, Callable[[], bool]], str | None]
     problem: Callable[[], str | None]
@@ -62,7 +60,6 @@ NO_HOOKS: Final = SqliteHooks(
     watch_query=lambda _: None,
     opening=nullcontext,
     committing=lambda manager: manager,
-    close=lambda: None,
     use_rules=lambda _: None,
     try_version=lambda _version, _rules, _is_abandoned: None,
     problem=lambda: None,
