@@ -157,7 +157,7 @@ def test_argument_of_a_client_of_the_former_totora_is_not_dropped(more):
     run(scenario)
 
 
-def test_client_with_an_addition_is_told_to_finalize():
+def test_refusal_of_a_client_with_an_addition_names_finalize():
     async def scenario(site):
         with former_level():
             await site.start(release())
