@@ -12,9 +12,9 @@ from itertools import cycle
 from typing import Final
 
 from .fitting import has_type
-from .interface import CallMatch
+from .interface import CallMatch, Interface
 from .matching import InForce, Matching, Mismatch, Purpose
-from .schema import Compound, Field, Kind, Record, Schema
+from .schema import Compound, Field, Kind, Record, Schema, members_of
 
 _FORMS: Final = {"list": "array", "set": "array", "tuple": "array", "dict": "map"} | dict.fromkeys(
     ("str", "UUID", "Decimal", "date", "time", "datetime", "timedelta"), "text"
@@ -43,15 +43,24 @@ class MethodMatching(Matching):
                 found[position] = written
         return found
 
+    def _note_missing(self, own: Record, other: Record, read: Field) -> None:
+        """Also note a conflict if the writer has another field instead, because the default would hide a rename."""
+        count, sources = len(self.missing), self._sources(own, other)
+        super()._note_missing(own, other, read)
+        if any(each.since == 1 and each not in sources for each in own.fields):
+            self.conflicts.extend(f"{text}, which may have been renamed" for text in self.missing[count:])
+
+    def _compare(self, writer: Kind, reader: Kind, name: str) -> None:
+        """Skip results that differ only in what their annotations have never guaranteed."""
+        if not (plain := _plain_types(self._source)) or plain != _plain_types(self._target):
+            super()._compare(writer, reader, name)
+
     def _reads(self, writer: Kind, reader: Kind, name: str) -> bool:
         """Also accept results that are encoded alike, such as `str` and `UUID`, or a `dict` and a dataclass."""
         if super()._reads(writer, reader, name):
             return True
         if self._purpose is not Purpose.RESULT:
             return False
-        # SQLite returns 1 for true, so callers accept either as a whole result, though not within one.
-        if {self._source.kind, self._target.kind} == {"int", "bool"}:
-            return True
         (form, written), (other_form, read) = _encoding(self._source, writer), _encoding(self._target, reader)
         # One side must be the plain type. Two records, or two types that parse a text, would read other values.
         is_one_plain = "str" in (writer, reader) or isinstance(writer, int) != isinstance(reader, int)
@@ -65,6 +74,15 @@ class MethodMatching(Matching):
         return True
 
 
+def _plain_types(schema: Schema) -> set[Kind]:
+    """Return the types of a result that is a plain value, apart from None and with `int` for `bool`, or no types.
+
+    Such a result is not checked, because SQLite returns 1 for true, and None for an empty sum.
+    """
+    kinds = {"int" if each == "bool" else each for each in members_of(schema.kind) if each != "None"}
+    return kinds if kinds <= {"int", "float", "str", "bytes"} else set()
+
+
 def _encoding(schema: Schema, kind: Kind) -> tuple[str | None, tuple[Kind, ...]]:
     """Return whether a type is encoded as a "text", an "array" or a "map", and the types of the values within it."""
     if isinstance(kind, int):
@@ -76,18 +94,26 @@ def _encoding(schema: Schema, kind: Kind) -> tuple[str | None, tuple[Kind, ...]]
 
 
 class MethodMatch(CallMatch):
-    """Compares a command in the releases of a caller and a node, which must supply every field of the caller's result."""
+    """Compares a command in the releases of a caller and a node.
+
+    A field of the result that only the caller has may take its default. It is then listed in `result.missing`.
+    """
 
     matching = MethodMatching
-
-
-class DefaultingMatch(MethodMatch):
-    """Compares a command too, but lets the fields of its result that only the caller has take their defaults."""
 
     def _match_result(self, written: Schema, read: Schema, in_force: InForce) -> None:
         self.result = result = self.matching(written, read, Purpose.RESULT, in_force)
         for problem in result.conflicts:
             raise Mismatch(problem)
+
+
+def serves_fully(node: Interface, caller: Interface, name: str) -> bool:
+    """Whether a node's command takes all parameters of the caller's, and returns all fields of its result."""
+    try:
+        match = MethodMatch(name, caller, node)
+    except Mismatch:
+        return False
+    return not (match.arguments and match.arguments.extra) and not (match.result and match.result.missing)
 
 
 def changed_results(former: Mapping[str, Schema], now: Mapping[str, Schema]) -> Iterator[str]:
@@ -101,6 +127,6 @@ def changed_results(former: Mapping[str, Schema], now: Mapping[str, Schema]) -> 
         to_new = MethodMatching(former[name], now[name], Purpose.RESULT)
         if problems := [*to_former.conflicts, *to_former.missing, *to_former.risks, *to_new.risks]:
             yield (
-                f"the result of {name} has changed: {problems[0]}. Its calls may be refused while callers and nodes "
-                "have different releases; to avoid that, keep the result as it was, and add a field or another method"
+                f"the result of {name} has changed: {problems[0]}. While callers and nodes have different releases, a call "
+                "may be refused, or get a default. To avoid that, keep the result as it was, and add a field or a method"
             )

@@ -79,6 +79,10 @@ class Store(SqliteMachine):
     def exists(self) -> int:
         return self.db.execute("SELECT 1").fetchone()[0]
 
+    @command
+    def empty_sum(self) -> float:
+        return self.db.execute("SELECT sum(1.5) WHERE 0").fetchone()[0]
+
     @query
     def one(self, sql: str, id: int) -> str | int:
         return self.db.execute(sql, (id,)).fetchone()[0]
@@ -219,6 +223,7 @@ SAME_ENCODING = {
     "dict to dataclass": edit(("-> dict[str, int]", "-> Total"), ("dict(cents=", "Total(cents=")),
     "tuple to named tuple": edit(("[tuple[int, int]]", "[Span]"), ("tuple((3, 5))", "Span(3, 5)")),
     "int to bool": edit(("exists(self) -> int", "exists(self) -> bool")),
+    "None is admitted": edit(("empty_sum(self) -> float", "empty_sum(self) -> float | None")),
 }
 """The edits that release 0.15.0 deploys without a failed call, because they change no bytes."""
 
@@ -227,6 +232,7 @@ ALL_RESULTS = (
     twice("total", "dict(cents=7)"),
     twice("spans", "[tuple((3, 5))]"),
     twice("exists", "1"),
+    twice("empty_sum", "None"),
 )
 """Lets `request` also check the results that `SAME_ENCODING` changes."""
 

@@ -13,7 +13,7 @@ from totora.raft.client import connection
 from totora.raft.core import versions
 from totora.rules import Rule
 from totora.schema.interface import Interface
-from totora.sim import World
+from totora.sim import Host, World
 
 FORMER_RULES = Rule.CHECKED_METHODS - 1
 
@@ -89,13 +89,29 @@ class Site:
                 self.start_caller(id, self._releases[id])
             await self.world.sleep(0.6)
 
-    async def deploy(self, module, leader_position=-1, *, kills=False):
+    async def deploy(self, module, leader_position=-1, *, kills=False, pause_s=0):
         """Restart one host after the other. leader_position: how many others restart before the leader."""
         leader = (await self.world.elected()).id
         order = [id for id in self.world.nodes if id != leader]
         order.insert(leader_position % len(self.world.nodes), leader)
         for id in order:
             await self.restart(id, module, kills=kills)
+            await self.world.sleep(pause_s)
+
+    async def join(self, module):
+        """Start a fourth host with an empty directory, and add it. Returns whether it has become a voter."""
+        world, leader = self.world, await self.world.elected()
+        world.addresses[4] = "host-4", world.addresses[1][1]
+        world.hosts[4] = world.hosts.get(4) or Host(world, 4)
+        world.hosts[4].joins = True
+        await self._start_node(4, module)
+        try:
+            await leader.running.members.add(4, world.addresses[4], timeout_s=5)
+        except RaftError:
+            await world.hosts[4].stop()
+            await leader.running.members.remove(4, timeout_s=5)
+            return False
+        return True
 
     async def lead(self, id):
         if (leader := await self.world.elected()).id != id:
@@ -157,12 +173,13 @@ class Site:
         assert len(dict(rows)) == len(rows)
 
 
-async def deploy_and_go_back(site, first, edits, positions, *, kills=False, has_old_worker=True):
+async def deploy_and_go_back(site, first, edits, positions, *, has_old_worker=True, **how):
     """Deploy these edits as the guide says, and take their code back, while callers of both releases go on.
 
     first: the replacements that give the first release.
     positions: the place of the leader among the restarts, for the deploy and for the way back.
     has_old_worker: a caller of the first release, on none of the hosts, runs all the time.
+    how: the options of `Site.deploy`.
     """
     await site.start(release(*first))
     for id in (0, *site.world.nodes)[not has_old_worker :]:
@@ -170,9 +187,9 @@ async def deploy_and_go_back(site, first, edits, positions, *, kills=False, has_
     await site.world.sleep(0.5)
     if script := "; ".join(each.script for each in edits if each.script):
         first = (*first, migration(2, script))
-        await site.deploy(release(*first), positions[0], kills=kills)
+        await site.deploy(release(*first), positions[0], **how)
         await site.finalize()
     new = release(*first, *(pair for each in edits for pair in each.replacements))
     for module, position in zip((new, release(*first)), positions, strict=True):
-        await site.deploy(module, position, kills=kills)
+        await site.deploy(module, position, **how)
         await site.check()

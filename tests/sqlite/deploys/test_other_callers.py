@@ -2,12 +2,11 @@
 
 import pytest
 
+from tests.machinery.marks import marked
 from tests.sqlite.deploys.edits import ADDITIONS, CENTS, GUESTS, NONE_TO_INT, PAY, line, method, release
 from tests.sqlite.deploys.site import former_client, former_level, run
 from totora import ConfigurationError, InvalidRequest, OutcomeUnknown
 from totora.sim import Cluster
-
-pytestmark = pytest.mark.slow
 
 GUESTS_OF_FIRST = "SELECT guests FROM bookings WHERE id = ?", 1
 
@@ -25,23 +24,32 @@ def rows(store):
     return store.rows()
 
 
+def with_default(name):
+    return f"TypedDict('Amount', {{'{name}': int}}, total=False)"
+
+
 PRICED = "NamedTuple('Priced', [('id', int), ('price', Decimal)])"
 MISREAD = {
+    "text that is no UUID": (("str", "'A7'"), ("UUID", "UUID(CODE)")),
     "cents and Decimal": (("int", "1250"), ("Decimal", "Decimal('12.50')")),
     "Decimal and cents": (("Decimal", "Decimal('12.50')"), ("int", "1250")),
     "cents in a tuple": (("tuple[int, int]", "(1, 1250)"), (PRICED, "(1, Decimal('12.50'))")),
-    "text that is no UUID": (("str", "'A7'"), ("UUID", "UUID(CODE)")),
     "UUID and date": (("UUID", "UUID(CODE)"), ("date", "date(2027, 1, 1)")),
     "dict without the field": (("dict[str, int]", "dict(euros=12)"), ("Total", "Total(1250)")),
     "longer named tuple": (("Span", "Span(3, 5)"), ("tuple[int]", "(3,)")),
     "unknown literal": (("Literal['a', 'b']", "'b'"), ("Literal['a']", "'a'")),
     "fraction": (("float", "12.5"), ("int", "12")),
-    "None": (("int | None", "None"), ("int", "1")),
+    "None": (("Total | None", "None"), ("Total", "Total(1)")),
+    "text for a number": (("str", "'A7'"), ("int", "7")),
+    "renamed field": (
+        (with_default("cents"), "dict(cents=1250)"),
+        (with_default("price"), "dict(price=1250)"),
+    ),
     "no result": (("None", "None"), ("int", "1")),
 }
 
 
-@pytest.mark.parametrize("name", MISREAD)
+@pytest.mark.parametrize("name", marked(MISREAD, slow_from=2))
 def test_result_that_would_be_misread_is_refused_without_an_effect(name):
     nodes, caller = (returning(*each) for each in MISREAD[name])
 
@@ -59,6 +67,7 @@ def test_result_that_would_be_misread_is_refused_without_an_effect(name):
 
 
 KEPT = {
+    "in place of None": (NONE_TO_INT, lambda store: store.leave.using(key="first")(1), "None", "1"),
     "field": (CENTS, book, "Receipt(1)", "Receipt(1, 1250)"),
     "last item": (
         (line("#ITEM", "cents: int = 0"), ("Stay(nights=length", "Stay(cents=150, nights=length")),
@@ -72,12 +81,11 @@ KEPT = {
         "Stay(3)",
         "Stay(9, 3)",
     ),
-    "in place of None": (NONE_TO_INT, lambda store: store.leave.using(key="first")(1), "None", "1"),
 }
 
 
 @pytest.mark.parametrize("is_old_first", [True, False])
-@pytest.mark.parametrize("name", KEPT)
+@pytest.mark.parametrize("name", marked(KEPT, slow_from=1))
 def test_key_keeps_the_whole_result_whichever_release_asks_first(name, is_old_first):
     replacements, call, *results = KEPT[name]
     releases = release(), release(*replacements)
@@ -93,6 +101,7 @@ def test_key_keeps_the_whole_result_whichever_release_asks_first(name, is_old_fi
     run(scenario)
 
 
+@pytest.mark.slow
 def test_field_that_no_node_knows_gets_its_default():
     caller = release(*CENTS)
 
@@ -105,6 +114,7 @@ def test_field_that_no_node_knows_gets_its_default():
     run(scenario)
 
 
+@pytest.mark.slow
 def test_field_that_one_node_knows_gets_its_value():
     new = release(*CENTS)
 
@@ -131,6 +141,7 @@ def test_late_caller_of_a_release_that_was_taken_back_is_refused():
     run(scenario)
 
 
+@pytest.mark.slow
 def test_renamed_and_added_parameter_serve_the_former_callers():
     new = release(*GUESTS, ("who", "guest"))
 
@@ -142,6 +153,7 @@ def test_renamed_and_added_parameter_serve_the_former_callers():
     run(scenario, size=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("more", [(), (line("#METHOD", "@query\n    def count(self) -> int: return 0"),)])
 def test_argument_of_a_client_of_the_former_totora_is_not_dropped(more):
     new, caller = release(*GUESTS), release(*GUESTS, *more, ("CODE =", "CODE  ="))
@@ -157,6 +169,7 @@ def test_argument_of_a_client_of_the_former_totora_is_not_dropped(more):
     run(scenario)
 
 
+@pytest.mark.slow
 def test_refusal_of_a_client_with_an_addition_names_finalize():
     async def scenario(site):
         with former_level():
@@ -172,6 +185,7 @@ def test_refusal_of_a_client_with_an_addition_names_finalize():
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", [None, "first"])
 def test_attached_object_gets_a_leader_of_its_release(key):
     old, new = release(), release(method(PAY), *GUESTS, *CENTS)
@@ -187,6 +201,7 @@ def test_attached_object_gets_a_leader_of_its_release(key):
         assert cluster.attach(old.Store()).book.wait("Anne") == old.Receipt(2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", [None, "first"])
 def test_attached_object_is_refused_where_an_argument_would_be_dropped(key):
     with Cluster(1, machine=release().Store) as cluster:

@@ -6,7 +6,19 @@ import pytest
 
 from tests.machinery.marks import marked
 from tests.sqlite.deploys.__main__ import main
-from tests.sqlite.deploys.edits import ADDITIONS, ALL_RESULTS, REFUSED, SAME_ENCODING, edit, release
+from tests.sqlite.deploys.edits import (
+    ADDITIONS,
+    ALL_RESULTS,
+    PAY,
+    PRICE,
+    REFUSED,
+    SAME_ENCODING,
+    edit,
+    line,
+    method,
+    migration,
+    release,
+)
 from tests.sqlite.deploys.site import deploy_and_go_back, former_client, run
 from totora import ConfigurationError
 
@@ -39,6 +51,40 @@ def test_command_is_removed(position):
         ("@command\n    def leave", "def leave"), ('await store.leave.using(key=name + "l")(id)', "None")
     )
     check([removal], position, has_old_worker=False)
+
+
+@pytest.mark.slow
+@each_position
+@pytest.mark.parametrize("name", ["new command", "optional parameter", "last item of a named tuple"])
+def test_addition_beside_a_dropped_field_survives_a_slow_deploy(name, position):
+    """The callers of the former release must not take the leadership back for their field."""
+    dropped = edit(("    note: str = ''\n", ""))
+    check([ADDITIONS[name], dropped], position, (line("#FIELD", "note: str = ''"),), pause_s=10)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("transport", ["tcp", "udp"])
+@pytest.mark.parametrize("name", ["new command", "optional parameter", "required result field"])
+def test_new_member_may_have_or_lack_an_addition(name, transport):
+    async def scenario(first, second, site):
+        await site.start(first)
+        assert await site.join(second)
+
+    releases = release(), release(*ADDITIONS[name].replacements)
+    for first, second in releases, releases[::-1]:
+        run(partial(scenario, first, second), transport=transport)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("transport", ["tcp", "udp"])
+@pytest.mark.parametrize("edits", [*REFUSED.values(), edit(migration(2, PRICE), method(PAY))])
+def test_new_member_is_refused_for_what_a_start_would_refuse(edits, transport):
+    async def scenario(site):
+        await site.start(release())
+        assert not await site.join(release(*edits.replacements))
+        assert await site.join(release())
+
+    run(scenario, transport=transport)
 
 
 @pytest.mark.slow

@@ -6,14 +6,14 @@ from functools import lru_cache
 
 from msgspec.structs import replace
 
-from ...errors import InvalidRequest
+from ...errors import Unavailable
 from ...raft.wire.handshake import Hello
 from ...raft.wire.object_entries import with_inner_call
 from ...rules import Rule
 from ...schema.interface import ANY, CallMatch, Interface
 from ...schema.matching import InForce
-from ...schema.method_matching import DefaultingMatch, MethodMatch
-from ...state.execution.other_releases import MATCHES_MAX, CallAdmission, CallConverter, Route
+from ...schema.method_matching import MethodMatch, serves_fully
+from ...state.execution.other_releases import MATCHES_MAX, CallAdmission, Route
 from ...state.execution.releases import Releases
 from ...state.replica.context import Context
 
@@ -23,7 +23,8 @@ class MethodAdmission(CallAdmission):
 
     def __init__(self, context: Context, releases: Releases) -> None:
         super().__init__(context, releases)
-        self._exact, self._defaulting = map(self._converter_of, (MethodMatch, DefaultingMatch))
+        self._match_command = lru_cache(MATCHES_MAX)(MethodMatch)
+        self._is_better = lru_cache(MATCHES_MAX)(self._is_better_leader)
         commands = {name: each for name, each in self.own.calls.items() if each.is_command}
         self._assumed = {name: replace(each, result=ANY) for name, each in commands.items()}
 
@@ -38,18 +39,32 @@ class MethodAdmission(CallAdmission):
             return theirs
         return Interface((theirs or self.own).calls | self._assumed, {})
 
-    def _converter_of(self, kind: type[MethodMatch]) -> CallConverter:
-        match = lru_cache(MATCHES_MAX)(kind)
-        return CallConverter(self._raft, self.releases, lambda *call: match(*call, InForce(self._version)))
+    def _match_in_force(self, name: str, caller: Interface, node: Interface) -> CallMatch:
+        is_command = name in node.calls and node.calls[name].is_command
+        return (self._match_command if is_command else self._match)(
+            name, caller, node, InForce(self._version)
+        )
 
     def _understood(
         self, name: str, call: bytes, caller: Interface, route: Route, remaining_ns: int
     ) -> tuple[bytes, CallMatch]:
-        try:
-            return self._exact.understood(name, call, caller, route, remaining_ns)
-        except InvalidRequest:
-            # If no member that may lead has a field of the caller's result, its default must do.
-            return self._defaulting.understood(name, call, caller, route, remaining_ns)
+        """Also let another member lead if a field of the caller's result would get its default here."""
+        converted, match = super()._understood(name, call, caller, route, remaining_ns)
+        if match.result is not None and match.result.missing:
+            peers = [id for id, other in self.releases.others.items() if self._is_better(other, caller, name)]
+            if route(peers) or self.releases.awaits_member(remaining_ns):
+                raise Unavailable(f"node {self._raft.id} lacks a field of the result of {name}")
+        return converted, match
+
+    def _is_better_leader(self, other: Interface, caller: Interface, name: str) -> bool:
+        """Whether a release has all that this call needs, and all that the callers of this node's release need.
+
+        Without the second condition, a release that adds something and drops a field would move the leadership back
+        and forth, until `Releases` makes the members pause, and calls fail.
+        """
+        return serves_fully(other, caller, name) and all(
+            serves_fully(other, self.own, each) for each in self._assumed
+        )
 
     def _refused(self, whole: bytes, why: str) -> bytes:
         """Keep the key of a refused command, because an earlier attempt with that key may have taken effect."""
