@@ -137,6 +137,14 @@ def release(*replacements):
     return module
 
 
+def write(folder, *replacements):
+    """Save the same release for `totora run store:service`, and return its folder."""
+    service = "\nfrom totora import Service\nstore = Store()\nservice = Service(machine=store)\n"
+    (folder / "store.new").write_text(edited(FIRST, *replacements) + service)
+    (folder / "store.new").replace(folder / "store.py")  # With --dev, a node must not read half of it.
+    return folder
+
+
 def line(place, text):
     """Return the replacement that adds a line before this comment."""
     indent = next(each for each in FIRST.splitlines() if each.strip() == place).removesuffix(place)
