@@ -102,6 +102,30 @@ def test_key_keeps_the_whole_result_whichever_release_asks_first(name, is_old_fi
 
 
 @pytest.mark.slow
+def test_second_form_of_a_result_needs_the_feature_level_and_then_requires_it():
+    new = release(*ADDITIONS["first item of a named tuple"].replacements)
+
+    def extend(store):
+        return store.extend(1, 3)
+
+    async def scenario(site):
+        with former_level():
+            await site.start(new)
+        await site.deploy(new)
+        error = await site.outcome(release(), extend)
+        assert isinstance(error, InvalidRequest)
+        assert "`totora finalize`" in str(error)
+        await site.finalize()
+        assert await site.outcome(release(), extend) == (3,)
+        await site.world.sleep(1)
+        await site.world.hosts[1].stop()
+        with former_level(), pytest.raises(ConfigurationError, match="upgrade totora here"):
+            await site.world.hosts[1].start()
+
+    run(scenario)
+
+
+@pytest.mark.slow
 def test_field_that_no_node_knows_gets_its_default():
     caller = release(*CENTS)
 
