@@ -86,6 +86,15 @@ def test_changed_attribute_is_reported_and_fails_no_command(first, change, actio
     assert text.startswith("Cached.add changes self.cache only at the leader")
 
 
+def test_changed_collection_of_the_class_is_reported():
+    notes = type(
+        "Cached", (Notes,), {"cache": {}, "insert": lambda self, text: self.cache.update({text: 1})}
+    )()
+    with shown() as found, Service(machine=notes).testing():
+        notes.add.wait("a")
+    assert ["self.cache" in str(each.message) for each in found] == [True]
+
+
 def test_default_filter_shows_a_changed_attribute_once():
     notes = changing(*CHANGES["assignment"])
     with shown("default") as found, Service(machine=notes).testing():
@@ -172,6 +181,11 @@ LAYOUTS = {
         ["Users.migrations[2]"],
     ),
     "forgotten earlier version": ((Users,), {"migrations": {3: "DROP TABLE users"}}, ["Users.migrations[2]"]),
+    "own tables beside a mixin": (
+        (Users, SqlDatabase),
+        {"tables": "CREATE TABLE people (name)"},
+        ["Users.tables"],
+    ),
     "combined": ((Users, Invoices), COMBINED, []),
     "combined by a mixin": ((type("Schema", (), COMBINED), Users, Invoices), {}, []),
     "other spelling": (
@@ -195,7 +209,7 @@ def test_script_that_never_runs_is_reported(bases, members, hidden, action):
 
 @pytest.mark.slow
 def test_advice_for_a_hidden_script_suits_an_existing_cluster(tmp_path):
-    with pytest.warns(RuntimeWarning, match="add that SQL to Store.migrations under a new version"):
+    with pytest.warns(RuntimeWarning, match="add it to Store.migrations under a new version"):
         first = type("Store", (Users, Invoices), BOTH)()
     with node_of(first, tmp_path):
         first.bill.wait("R1")
