@@ -44,11 +44,16 @@ class MethodMatching(Matching):
         return found
 
     def _note_missing(self, own: Record, other: Record, read: Field) -> None:
-        """Also note a conflict if the writer has another field instead, because the default would hide a rename."""
-        count, sources = len(self.missing), self._sources(own, other)
+        """Also note a conflict if the writer has another field of the same type at the same place.
+
+        That may be a rename, whose default would be a wrong value, or a new meaning, whose value would be one.
+        """
+        count, position = len(self.missing), other.fields.index(read)
         super()._note_missing(own, other, read)
-        if any(each.since == 1 and each not in sources for each in own.fields):
-            self.conflicts.extend(f"{text}, which may have been renamed" for text in self.missing[count:])
+        for written in own.fields[position : position + 1]:
+            is_alike = self._source.format(written.kind) == self._target.format(read.kind)
+            if is_alike and written.since == 1 and written not in self._sources(own, other):
+                self.conflicts.extend(f"{text}, which may have been renamed" for text in self.missing[count:])
 
     def _compare(self, writer: Kind, reader: Kind, name: str) -> None:
         """Skip results that differ only in what their annotations have never guaranteed."""
@@ -125,8 +130,12 @@ def changed_results(former: Mapping[str, Schema], now: Mapping[str, Schema]) -> 
     for name in sorted(former.keys() & now.keys()):
         to_former = MethodMatching(now[name], former[name], Purpose.RESULT)
         to_new = MethodMatching(former[name], now[name], Purpose.RESULT)
-        if problems := [*to_former.conflicts, *to_former.missing, *to_former.risks, *to_new.risks]:
+        problems = [*to_former.conflicts, *to_former.missing, *to_former.risks, *to_new.risks]
+        if _plain_types(former[name]) and former[name] != now[name]:
+            problems.append(f"it was {former[name].format(former[name].kind)}")
+        if problems:
             yield (
                 f"the result of {name} has changed: {problems[0]}. While callers and nodes have different releases, a call "
-                "may be refused, or get a default. To avoid that, keep the result as it was, and add a field or a method"
+                "may be refused, or get an unexpected value. To avoid that, keep the result as it was, and add a field or "
+                "a method"
             )

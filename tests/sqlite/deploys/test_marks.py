@@ -168,6 +168,7 @@ def test_check_passes_an_addition_silently(replacements, directory):
         (("    id: int\n", "    id: float\n"),),
         (("    id: int\n", "    number: int = 0\n"),),
         (("-> str | int", "-> bytes"),),
+        (("exists(self) -> int", "exists(self) -> bool"),),
         (("new_code(self) -> str", "new_code(self) -> UUID"),),
     ],
 )

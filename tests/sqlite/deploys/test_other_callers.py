@@ -126,11 +126,12 @@ def test_second_form_of_a_result_needs_the_feature_level_and_then_requires_it():
 
 
 @pytest.mark.slow
-def test_field_that_no_node_knows_gets_its_default():
+@pytest.mark.parametrize("of_nodes", [(), (line("#FIELD", "note: str = ''"),)])
+def test_field_that_no_node_knows_gets_its_default(of_nodes):
     caller = release(*CENTS)
 
     async def scenario(site):
-        await site.start(release())
+        await site.start(release(*of_nodes))
         assert await site.outcome(caller, book) == await site.outcome(caller, book) == caller.Receipt(1, 0)
         await site.world.hosts[3].stop()
         assert await site.outcome(caller, lambda store: store.book("Anne")) == caller.Receipt(2, 0)

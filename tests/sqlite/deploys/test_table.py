@@ -9,6 +9,7 @@ from tests.sqlite.deploys.__main__ import main
 from tests.sqlite.deploys.edits import (
     ADDITIONS,
     ALL_RESULTS,
+    CENTS,
     PAY,
     PRICE,
     REFUSED,
@@ -55,16 +56,27 @@ def test_command_is_removed(position):
 
 @pytest.mark.slow
 @each_position
-@pytest.mark.parametrize("name", ["new command", "optional parameter", "last item of a named tuple"])
+@pytest.mark.parametrize(
+    "name", ["new command", "optional parameter", "last item of a named tuple", "field of another type"]
+)
 def test_addition_beside_a_dropped_field_survives_a_slow_deploy(name, position):
     """The callers of the former release must not take the leadership back for their field."""
+    first = (line("#FIELD", "note: str = ''"),)
+    if name not in ADDITIONS:
+        # A retry at a leader of the other release gets OutcomeUnknown if the kept result has another field instead.
+        first += (("if earlier:", "if False:"),)
     dropped = edit(("    note: str = ''\n", ""))
-    check([ADDITIONS[name], dropped], position, (line("#FIELD", "note: str = ''"),), pause_s=10)
+    check(
+        [ADDITIONS.get(name, edit(*CENTS)), dropped],
+        position,
+        first,
+        pause_s=10,
+    )
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("transport", ["tcp", "udp"])
-@pytest.mark.parametrize("name", ["new command", "optional parameter", "required result field"])
+@pytest.mark.parametrize("name", ["new command", "required result field"])
 def test_new_member_may_have_or_lack_an_addition(name, transport):
     async def scenario(first, second, site):
         await site.start(first)
@@ -77,8 +89,10 @@ def test_new_member_may_have_or_lack_an_addition(name, transport):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("transport", ["tcp", "udp"])
-@pytest.mark.parametrize("edits", [*REFUSED.values(), edit(migration(2, PRICE), method(PAY))])
-def test_new_member_is_refused_for_what_a_start_would_refuse(edits, transport):
+@pytest.mark.parametrize(
+    "edits", [*REFUSED.values(), edit(migration(2, PRICE), method(PAY)), ADDITIONS["optional parameter"]]
+)
+def test_new_member_with_other_changes_is_refused(edits, transport):
     async def scenario(site):
         await site.start(release())
         assert not await site.join(release(*edits.replacements))
