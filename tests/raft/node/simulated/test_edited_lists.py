@@ -83,7 +83,7 @@ def test_node_that_was_first_started_alone_says_how_to_join_the_others(settings)
 
 @pytest.mark.slow
 @pytest.mark.parametrize("removed", [[3], [2, 3]])
-def test_node_that_lists_former_members_is_not_told_to_give_up_its_data(removed, settings):
+def test_node_that_lists_former_members_gets_no_advice_to_give_up_its_data(removed, settings):
     async def scenario(world):
         first, *_ = [await start(world, id, [1, 2, 3]) for id in (1, 2, 3)]
         for id in removed:
