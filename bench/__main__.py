@@ -97,6 +97,7 @@ def run(is_trial: bool, limit_s: float, only: Sequence[str] = ()) -> None:
         timeout_s = left_s / 2 if is_trial else time_limit_s(names[number:], left_s)
         results.cases[name] = case = run_case(arguments, timeout_s)
         case.commit = current.commit if only else ""
+        case.hardware = "" if current.hardware == results.hardware else current.hardware
         case.spread_max = CASES[name].spread_max
         results.save(RESULTS)
         _print_outcome(name, case)

@@ -233,7 +233,10 @@ SAME_ENCODING = {
     "int to bool": edit(("exists(self) -> int", "exists(self) -> bool")),
     "None is admitted": edit(("empty_sum(self) -> float", "empty_sum(self) -> float | None")),
 }
-"""The edits that release 0.15.0 deploys without a failed call, because they change no bytes."""
+"""The edits that release 0.15.0 deploys without a failed call, because they change no bytes.
+
+Only a retry with a key may have failed there, at a leader of the other release.
+"""
 
 ALL_RESULTS = (
     twice("new_code", "CODE"),
