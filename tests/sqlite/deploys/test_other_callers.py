@@ -115,6 +115,8 @@ def test_second_form_of_a_result_needs_the_feature_level_and_then_requires_it():
         error = await site.outcome(release(), extend)
         assert isinstance(error, InvalidRequest)
         assert "`totora finalize`" in str(error)
+        no_result = release(("exists(self) -> int", "exists(self) -> None"))
+        assert await site.outcome(no_result, lambda store: store.exists()) == 1
         await site.finalize()
         assert await site.outcome(release(), extend) == (3,)
         await site.world.sleep(1)
@@ -224,6 +226,9 @@ def test_attached_object_gets_a_leader_of_its_release(key):
         assert store.one.wait(*GUESTS_OF_FIRST) == 4
         assert store.pay.wait(1) == 1
         assert cluster.attach(old.Store()).book.wait("Anne") == old.Receipt(2)
+        # Without a usable node of its own release, it uses the leader.
+        cluster.partition([leader % 3 + 1]).advance(5)
+        assert store.leave.wait(1) is None
 
 
 @pytest.mark.slow
