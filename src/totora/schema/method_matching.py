@@ -57,7 +57,7 @@ class MethodMatching(Matching):
 
     def _compare(self, writer: Kind, reader: Kind, name: str) -> None:
         """Skip results that differ only in what their annotations have never guaranteed."""
-        if not (plain := _plain_types(self._source)) or plain != _plain_types(self._target):
+        if not (plain := plain_types(self._source)) or plain != plain_types(self._target):
             super()._compare(writer, reader, name)
 
     def _reads(self, writer: Kind, reader: Kind, name: str) -> bool:
@@ -79,7 +79,7 @@ class MethodMatching(Matching):
         return True
 
 
-def _plain_types(schema: Schema) -> set[Kind]:
+def plain_types(schema: Schema) -> set[Kind]:
     """Return the types of a result that is a plain value, apart from None and with `int` for `bool`, or no types.
 
     Such a result is not checked, because SQLite returns 1 for true, and None for an empty sum.
@@ -131,7 +131,7 @@ def changed_results(former: Mapping[str, Schema], now: Mapping[str, Schema]) -> 
         to_former = MethodMatching(now[name], former[name], Purpose.RESULT)
         to_new = MethodMatching(former[name], now[name], Purpose.RESULT)
         problems = [*to_former.conflicts, *to_former.missing, *to_former.risks, *to_new.risks]
-        if _plain_types(former[name]) and former[name] != now[name]:
+        if plain_types(former[name]) and former[name] != now[name]:
             problems.append(f"it was {former[name].format(former[name].kind)}")
         if problems:
             yield (

@@ -128,6 +128,32 @@ def test_second_form_of_a_result_needs_the_feature_level_and_then_requires_it():
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("form", "value", "is_refused"), [("{}", "1.0", False), ("list[{}]", "[1.0]", True)])
+def test_whole_float_for_an_int_is_returned_or_refused_before_the_feature_level(form, value, is_refused):
+    nodes, caller = (returning(form.format(kind), value) for kind in ("float", "int"))
+
+    async def scenario(site):
+        with former_level():
+            await site.start(nodes)
+        outcome = await site.outcome(caller, book)
+        assert isinstance(outcome, InvalidRequest) if is_refused else outcome == 1
+        assert len(await site.outcome(nodes, rows)) == (not is_refused)
+
+    run(scenario, size=1)
+
+
+@pytest.mark.slow
+def test_attached_object_does_not_use_a_removed_node_of_its_release():
+    releases = [release()]
+    with Cluster(3, machine=lambda: releases[-1].Store()) as cluster:  # noqa: PLW0108
+        follower = cluster.start().settle().leader() % 3 + 1
+        releases.append(release(*CENTS))
+        cluster.restart(follower).settle()
+        cluster.call(lambda node: node.members.remove(follower))
+        assert cluster.advance(1).attach(releases[-1].Store()).exists.wait() == 1
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("of_nodes", [(), (line("#FIELD", "note: str = ''"),)])
 def test_field_that_no_node_knows_gets_its_default(of_nodes):
     caller = release(*CENTS)
