@@ -5,7 +5,7 @@ from contextlib import ExitStack
 import pytest
 
 from support.waiting import HANG_S
-from tests.cli.test_run import free_address, printed, running
+from tests.cli.running import free_address, printed, running
 from tests.sqlite.deploys.edits import CENTS, GUESTS, NAME, PAY, method, migration, release, write
 from totora import Client, Settings
 

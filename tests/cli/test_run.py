@@ -9,7 +9,6 @@ import socket
 import subprocess
 import sys
 import urllib.request
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -17,6 +16,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.in_process import invoke
+from tests.cli.running import free_address, printed, running
 from tests.cli.shell import TOTORA, Ended, environment
 from tests.machinery.pages import ROOT, block
 from tests.machinery.programs import Program
@@ -63,10 +63,6 @@ def project(tmp_path, monkeypatch):
     Path("state.py").write_text(STATE)
 
 
-def free_address():
-    return "{}:{}".format(*free_addresses(1)[1])
-
-
 @pytest.fixture
 def node():
     return "run", "state:service", "--id", "1", "--data", "data", "--nodes", f"1={free_address()}"
@@ -80,35 +76,6 @@ def totora(*words, **variables):
 
 def adding(n):
     return "--", sys.executable, "-c", f"from state import total; print(total.add.wait({n}))"
-
-
-@contextmanager
-def running(*words, **variables):
-    with (
-        open("out", "ab") as out,
-        subprocess.Popen(
-            [*TOTORA, *words],
-            env=environment(**variables),
-            stdin=subprocess.DEVNULL,
-            stdout=out,
-            stderr=out,
-            start_new_session=True,
-        ) as process,
-    ):
-        try:
-            yield process
-        finally:
-            process.kill()
-            sys.stdout.write(Path("out").read_text())
-
-
-def printed(text, count=1):
-    """Wait for the line that contains this text for the nth time."""
-
-    def found():
-        return [line for line in Path("out").read_text().split("\n")[:-1] if text in line][count - 1 :]
-
-    return eventually_in_thread(f"{text!r} is printed", found)[0]
 
 
 def ready(count=1):

@@ -48,7 +48,7 @@ class ClientIdentity(msgspec.Struct, frozen=True):
     fingerprint: the fingerprint of its entry type, for nodes of the first release. An empty one matches any type.
     commands: the digests by which nodes of later releases check the entry type, or None.
     rules: the feature level of this release, if the client wants reports of progress (`Rule.PROGRESS_REPORTS`).
-    interface, object_bits: see `Hello`.
+    interface, object_bits, fixed: see `Hello`.
     """
 
     fingerprint: bytes
@@ -57,6 +57,7 @@ class ClientIdentity(msgspec.Struct, frozen=True):
     rules: int = 0
     interface: int = 0
     object_bits: int = 0
+    fixed: int = 0
 
     def hello(self) -> Hello:
         return Hello(
@@ -77,6 +78,7 @@ class ClientIdentity(msgspec.Struct, frozen=True):
             commands=self.commands,
             interface=self.interface,
             object_bits=self.object_bits,
+            fixed=self.fixed,
         )
 
     def check_welcome(self, welcome: Welcome, certified: frozenset[str] | None) -> Refusal | None:
