@@ -20,6 +20,7 @@ VALUE_CHARACTERS_MAX: Final = 40
 _CRASHES: Final = {"power": "loses power", "kill": "is killed", "stop": "stops"}
 _EVENTS: Final = {
     "transfer_requested": "is asked to transfer the leadership",
+    "busy_changed": "begins or ends a request for which a transfer would wait",
     "step_aside_requested": "steps aside, because its log is stuck",
     "snapshot_requested": "is asked for a snapshot",
     "tick": "its timer expires",

@@ -599,3 +599,61 @@ def test_forwarded_proposal_is_a_sign_of_life(sender, role):
         c.step(1, ev.Proposed((sender, number), 0, 0, 1, 0, b"\1\0\0\0x"))
         c.advance(500)
     assert c.role(1) == role
+
+
+# -- a busy leader
+
+
+def waiting_cluster() -> Cluster:
+    """Return a cluster whose leader is busy, and has just begun a transfer to node 2 that waits for it."""
+    c = elected_cluster()
+    c.step(1, ev.BusyChanged(is_busy=True))
+    assert c.step(1, ev.TransferRequested(("test", 1), 2, may_wait=True)) == []
+    return c
+
+
+def test_transfer_continues_when_the_busy_leader_has_appended_its_entry():
+    c = waiting_cluster()
+    c.advance(300)
+    assert refused(propose(c, 1)) == []
+    c.step(1, ev.BusyChanged(is_busy=False))
+    assert refused(propose(c, 2)) == ["transfer"]
+    c.deliver()
+    assert (c.leaders(), c.payloads(2)) == ([2], [b"x"])
+
+
+def test_transfer_waits_for_half_of_its_time():
+    c = waiting_cluster()
+    c.advance(490)
+    assert c.leaders() == [1]
+    c.advance(20)
+    assert (c.leaders(), refusals(c)) == ([2], [])
+
+
+def test_transfer_does_not_wait_for_an_old_request():
+    c = elected_cluster()
+    c.step(1, ev.BusyChanged(is_busy=True))
+    c.advance(1_000)
+    c.step(1, ev.TransferRequested(("test", 1), 2, may_wait=True))
+    c.deliver()
+    assert c.leaders() == [2]
+
+
+@pytest.mark.parametrize("target", [2, None])
+def test_request_that_may_not_wait_ends_the_wait(target):
+    c = waiting_cluster()
+    ask(c, target, number=2)
+    c.deliver()
+    assert (c.leaders(), refusals(c)) == ([2], [])
+
+
+def test_request_without_a_target_joins_the_transfer_that_waits():
+    c = waiting_cluster()
+    c.step(1, ev.LagChanged(2, 1))  # Node 3 would now be the better choice.
+    assert c.step(1, ev.TransferRequested(("test", 2), None, may_wait=True)) == []
+    c.advance(600)
+    assert (c.leaders(), refusals(c)) == ([2], [])
+
+
+def test_follower_ignores_the_end_of_a_request():
+    assert elected_cluster().step(2, ev.BusyChanged(is_busy=False)) == []
