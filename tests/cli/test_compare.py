@@ -15,7 +15,7 @@ from support.waiting import HANG_S, run
 from tests.cli.in_process import invoke
 from tests.machinery.nodes import QUICK
 from tests.state.stored.ledgers import SavedLedger
-from totora import Node
+from totora import Client, Node, Unavailable
 
 pytestmark = pytest.mark.slow
 
@@ -65,3 +65,36 @@ def test_compare_succeeds_until_a_member_differs():
         failed = invoke("compare", "--nodes", node_list, "--json")
         assert failed.exit_code == 1
         assert "node 2 differs from a majority" in json.loads(failed.stdout)["difference"]
+
+
+class Slow(SavedLedger):
+    """While `may_read` is clear, a comparison cannot read the state."""
+
+    may_read = Event()
+
+    def content(self):
+        self.may_read.wait(HANG_S)
+        return iter([("labels", b"same")])
+
+
+def test_comparison_that_takes_too_long_names_the_option():
+    Slow.may_read.set()
+    with running({id: Slow() for id in (1, 2, 3)}) as node_list:
+        Slow.may_read.clear()
+        try:
+            failed = invoke("compare", "--nodes", node_list, "--timeout", "2")
+        finally:
+            Slow.may_read.set()
+    assert failed.exit_code == 1
+    assert "raise --timeout" in failed.stderr
+
+
+def test_finalize_whose_comparison_takes_too_long_names_the_option(monkeypatch):
+    async def give_up(*_, **__):
+        raise Unavailable("a large state needs a longer timeout")
+
+    monkeypatch.setattr(Client, "finalize", give_up)
+    with running({1: Labelled()}) as node_list:
+        failed = invoke("finalize", "--nodes", node_list)
+    assert failed.exit_code == 1
+    assert "raise --timeout" in failed.stderr

@@ -9,7 +9,7 @@ import click
 from ...facade.client import Client
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
-from ..support.running import ask
+from ..support.running import advising_longer_timeout, ask
 from ..support.text import to_json
 
 
@@ -28,7 +28,8 @@ def compare(options: ClusterOptions) -> None:
     """
 
     async def comparing(client: Client[Any]) -> None:
-        difference = await client.compare(timeout_s=options.timeout_s)
+        with advising_longer_timeout():
+            difference = await client.compare(timeout_s=options.timeout_s)
         if options.as_json:
             print(to_json({"difference": difference}))
         if difference is not None:

@@ -9,7 +9,7 @@ import msgspec
 
 from ...facade.client import Client
 from ..support.cluster_options import ClusterOptions, cluster_options
-from ..support.running import ask
+from ..support.running import advising_longer_timeout, ask
 from ..support.text import to_json
 
 
@@ -28,7 +28,8 @@ def finalize(options: ClusterOptions, force: bool) -> None:
     """
 
     async def finalizing(client: Client[Any]) -> None:
-        done = await client.finalize(force=force, timeout_s=options.timeout_s)
+        with advising_longer_timeout():
+            done = await client.finalize(force=force, timeout_s=options.timeout_s)
         if options.as_json:
             print(to_json(msgspec.to_builtins(done)))
         else:
