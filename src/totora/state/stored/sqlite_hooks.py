@@ -33,6 +33,8 @@ class SqliteHooks(NamedTuple):
     discard: replace the file with an empty one, to make room for a restore.
     is_wal_large: whether a save must hurry, because SQLite cannot reuse its WAL meanwhile. Any thread may call this
         one.
+    restore_position: rises while SQLite works on a restore, also while it builds an index and so reads no part of the
+        snapshot. Any thread may call this one too.
     """
 
     scripts: dict[int, str]
@@ -50,6 +52,7 @@ class SqliteHooks(NamedTuple):
     reopen: Callable[[], None]
     discard: Callable[[], None]
     is_wal_large: Callable[[], bool]
+    restore_position: Callable[[], int]
 
 
 NO_HOOKS: Final = SqliteHooks(
@@ -68,6 +71,7 @@ NO_HOOKS: Final = SqliteHooks(
     reopen=lambda: None,
     discard=lambda: None,
     is_wal_large=lambda: False,
+    restore_position=lambda: 0,
 )
 """The hooks of a stored machine that is no `SqliteMachine`, which do nothing."""
 
