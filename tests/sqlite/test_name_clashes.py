@@ -203,6 +203,24 @@ def test_command_cannot_enter_the_transaction_of_the_node():
         assert notes.texts.wait() == "b"
 
 
+def test_transaction_in_apply_fails_only_that_command():
+    class Notes(SqliteMachine):
+        tables = TABLES
+        query = texts
+
+        def apply(self, text: str) -> None:
+            add(self, text)
+            if text == "a":
+                with self.transaction():
+                    add(self, text)
+
+    with Cluster(1, machine=Notes, seed=1) as cluster:
+        with pytest.raises(CommandFailed, match=r"transaction\(\).*with self.db:"):
+            cluster.start().apply("a")
+        cluster.apply("b")
+        assert cluster.kill(1).start().query(None) == "b"
+
+
 @pytest.mark.parametrize("method", ["__init__", "open"])
 @pytest.mark.parametrize("kind", KINDS)
 def test_assignment_to_db_is_named_in_a_test_and_at_a_node(kind, method, tmp_path):
