@@ -243,3 +243,24 @@ def test_transaction_that_is_no_context_manager_is_refused():
 
     with pytest.raises(ConfigurationError, match="must return a synchronous context manager"):
         check_stored_machine(WithoutManager, COMMANDS, [None])
+
+
+class EndsTransaction(Ledger):
+    """A repeated name makes SQLite roll back the whole transaction."""
+
+    def open(self, directory):
+        self.db = sqlite3.connect(directory / "ledger.db", isolation_level=None)
+        self.db.executescript(
+            "PRAGMA synchronous = OFF; "
+            "CREATE TABLE IF NOT EXISTS rows(at INTEGER PRIMARY KEY, name UNIQUE ON CONFLICT ROLLBACK, total)"
+        )
+
+
+def test_engine_that_ends_the_transaction_is_found_by_a_command_that_fails_inside_it():
+    class Transacting(EndsTransaction):
+        transaction = Ledger.writing
+
+    check_stored_machine(Transacting, ["a", "bad", "b"], [None])
+    with pytest.raises(AssertionError, match="must see the earlier ones of its transaction"):
+        check_stored_machine(Transacting, ["a", "a", "b"], [None])
+    check_stored_machine(EndsTransaction, ["a", "a", "b"], [None])
