@@ -20,5 +20,6 @@ NODE_CERT=$(cat "certs/node-$NODE_ID.pem")
 NODE_KEY=$(cat "certs/node-$NODE_ID.key")
 NODE_RESTIC=$([ ! -e restic.env ] || cat restic.env)
 NODE_COPY_SCRIPT=$(cat host/totora-copy-backups)
-export NODE_ID NODE_ADDRESS NODE_HOST NODE_CA NODE_CERT NODE_KEY NODE_RESTIC NODE_COPY_SCRIPT
+NODE_SPACE_SCRIPT=$(cat host/totora-backup-space)
+export NODE_ID NODE_ADDRESS NODE_HOST NODE_CA NODE_CERT NODE_KEY NODE_RESTIC NODE_COPY_SCRIPT NODE_SPACE_SCRIPT
 exec docker --host "ssh://root@$NODE_HOST" compose --file compose-site.yaml --env-file environment "${@:2}" <&3

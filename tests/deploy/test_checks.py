@@ -1,5 +1,6 @@
 """The checks that the scripts make each night, and before a migration."""
 
+import random
 import re
 import shutil
 import subprocess
@@ -42,6 +43,32 @@ def test_each_failure_fails_the_unit_and_prevents_no_other_step(tmp_path, failin
     (tmp_path / "totora").chmod(0o755)
     ended = run_nightly_unit(tmp_path, tmp_path)
     assert (ended.returncode, ended.stdout.split()) == (failing in STEPS, STEPS)
+
+
+@pytest.mark.parametrize(
+    ("failing", "size_kib", "free_kib", "is_blamed"),
+    [
+        ("backup", 4_000, 100, True),
+        ("status", 20_000, 1_900, True),  # The backup fits, but the node reports `disk_low`.
+        ("status", 4_000, 2_000, False),
+        ("backup", 1_000_000, 50_000, False),  # Other files have filled the disk.
+        ("nothing", 4_000, 100, False),
+    ],
+)
+def test_failed_night_says_if_the_backups_fill_the_disk(
+    tmp_path, monkeypatch, failing, size_kib, free_kib, is_blamed
+):
+    for day in range(1, 10):
+        (tmp_path / f"2027-01-0{day}T030000Z.backup").write_bytes(random.Random(day).randbytes(300 << 10))
+    disk = f"echo Filesystem; echo disk {size_kib} {size_kib - free_kib} {free_kib} 99% /"
+    for name, text in ("totora", f"[ $1 != {failing} ]"), ("df", disk):
+        (tmp_path / name).write_text(f"#!/bin/sh\n{text}\n")
+        (tmp_path / name).chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    ended = run_nightly_unit(tmp_path, tmp_path)
+    assert (ended.returncode, ended.stderr) == (failing in STEPS, "")
+    assert ("fill their disk: they take 2 MiB" in ended.stdout) == is_blamed
+    assert ("lower BACKUP_DAYS" in ended.stdout) == is_blamed
 
 
 def test_night_finds_a_damaged_index_and_a_lost_host(tmp_path):
