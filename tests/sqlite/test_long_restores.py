@@ -7,10 +7,12 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
+from tests.machinery import probe
 from tests.machinery.nodes import QUICK
 from tests.sqlite.words import Words
 from totora import Node
 from totora.raft.node.health import stalls
+from totora.raft.node.health.program import ProgramState
 from totora.sqlite.saving import snapshots
 
 pytestmark = pytest.mark.slow
@@ -19,6 +21,10 @@ UNTIL_DONE = (
     "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i % 1000 OR NOT is_done()) "
     "SELECT count(*) FROM n"
 )
+
+
+def reports_program(node):
+    return "totora_program_up" in [metric.name for metric in node.metrics()]
 
 
 @pytest.mark.parametrize("hangs", [False, True], ids=["works", "hangs"])
@@ -52,13 +58,17 @@ def test_index_is_reported_only_if_sqlite_does_not_advance(tmp_path, monkeypatch
             monkeypatch.setattr(snapshots, "_create", create_slowly)
             monkeypatch.setattr(stalls.Stalls, "sample", note_sample)
             async with new:
+                probe.runtime(new).faults.program = ProgramState()
+                assert reports_program(new)
                 adding = asyncio.ensure_future(first.members.add(2, addresses[2], timeout_s=HANG_S))
                 try:
                     await eventually("a stall would show", lambda: len(reports) > stalls.SAMPLES_MIN + 1)
                     assert any(reports) == hangs
+                    assert not reports_program(new), "the command of `totora run` has to wait for the restore"
                 finally:
                     is_done.set()
                     await adding
                 assert await new_words.all.using(timeout_s=HANG_S)() == ["ann", "bob"]
+                await eventually("the command could have started", lambda: reports_program(new))
 
     run(main())

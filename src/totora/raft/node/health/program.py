@@ -5,6 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+NOT_STARTED: Final = "its command has not started yet"
+"""The value of `ProgramState.problem` until the node has caught up for the first time."""
+
 RESTARTING: Final = "its command is being restarted"
 """The value of `ProgramState.problem` from a request for a restart until the former command has ended."""
 
@@ -20,6 +23,6 @@ class ProgramState:
     failures: how often the command has ended by itself, or could not be started.
     """
 
-    problem: str | None = "its command has not started yet"
+    problem: str | None = NOT_STARTED
     delay: str | None = None
     failures: int = 0
