@@ -10,6 +10,7 @@ from tests.machinery import probe
 from totora import Unavailable
 from totora.offline import download as backup
 from totora.offline.backup import BackupWriter
+from totora.raft.storage import snapshots
 from totora.raft.wire.client import BeginBackup
 from totora.sim.env.disk import MemoryDisk
 
@@ -71,6 +72,17 @@ def test_progress_extends_the_timeout(slow):
     reports = []
     assert back_up(slow, 4, on_progress=reports.append)
     assert set(reports) == {slow.world.addresses[1]}
+
+
+def test_verification_of_a_reused_checkpoint_extends_the_timeout(monkeypatch):
+    monkeypatch.setattr(snapshots, "STEP_BYTES", 1)
+    with Service(1) as service:
+        service.deploy(release()).ask(1, "book", 8)
+        (name,) = service.advance(8).files(1, ".checkpoint")
+        keeper(service).delay_ns = (10**9, 10**9)
+        reports = []
+        assert back_up(service, 2.5, on_progress=reports.append) == int(name.partition(".")[0])
+        assert len(reports) >= 2
 
 
 def test_node_with_a_hanging_disk_reports_no_progress(slow):
