@@ -10,6 +10,8 @@ from totora.etcd.wire import kv
 from totora.etcd.wire.protobuf import encode
 from totora.machines import Objects
 from totora.objects import Counter
+from totora.sqlite import SqlDatabase
+from totora.sqlite.connections.statements import Sql
 from totora.state.machine.signature import signature_of
 
 
@@ -106,6 +108,7 @@ STATES = {
     "stored": State(SavedLedger, "a"),
     "sqlite": State(InSqlite),
     "methods": State(WithMethods, ("add", 1), ("get",)),
+    "connections": State(SqlDatabase, ("transact_sql", b"id", False), ("read_sql", Sql("SELECT 1", [[]]))),
     "classes": State(lambda: Objects([TransactionalTotal()]), ("add", 1), ("get",)),
     "plain classes": State(lambda: Objects([PlainTotal()]), ("add", 1), ("get",)),
     "ready-made": State(lambda: Objects([Counter()]), ("add", 1), ("get",)),

@@ -17,7 +17,7 @@ from tests.facade.simulated.site import PLACES, Site
 from tests.facade.simulated.states import STATES
 from totora import Client, Node
 
-ON_DISK = ("stored", "sqlite", "methods")
+ON_DISK = ("stored", "sqlite", "methods", "connections")
 """The states that need real files, so that their whole tables take minutes."""
 
 
