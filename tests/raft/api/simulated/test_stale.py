@@ -119,3 +119,16 @@ def test_invalid_staleness_is_rejected() -> None:
 def test_staleness_must_be_positive(age: object) -> None:
     with pytest.raises(InvalidRequest, match="max_age_s is a positive number of seconds"):
         Stale(age)  # type: ignore[arg-type]
+
+
+def test_read_to_the_end_is_answered_on_an_idle_node() -> None:
+    """It has two steps. The first is answered at once, while the node passes on the reads that it has collected."""
+
+    async def scenario(world: World) -> None:
+        await world.start_all()
+        node = world.hosts[1].running
+        entry = await node.propose("x")
+        await node.read_index()
+        assert await node.index_range(1, read=Stale(5)) == [entry]
+
+    play(scenario, limit_s=10)

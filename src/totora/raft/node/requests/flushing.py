@@ -68,4 +68,7 @@ class Flusher:
         if self._reads.opened:
             self._reads.hand_over()
         self._is_scheduled = False
+        if self._reads.opened:
+            # A stale read can be answered at once, and its callback has then opened another group.
+            self.flush_soon()
         self._flush()
