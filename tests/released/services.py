@@ -18,10 +18,11 @@ from totora import Client, Settings
 class Nodes(Processes):
     """Nodes with a hold, as the deployment scripts run them."""
 
-    def __init__(self, folder, count):
+    def __init__(self, folder, count, transport=None):
         super().__init__(folder, partial(subprocess.Popen, cwd=ROOT, env=environment(TOTORA_HOLD="1")))
         self.folder, self.addresses = folder, free_addresses(count)
         self.listed = self.list_of(*self.addresses)
+        self._options = [] if transport is None else [f"--transport={transport}"]
 
     def list_of(self, *ids):
         return ",".join("{}={}:{}".format(id, *self.addresses[id]) for id in ids)
@@ -33,7 +34,7 @@ class Nodes(Processes):
             assert self.wait(id) == 0, self.stderr(id)
         program = NODE.format([str(each) for each in folders if each])
         own = f"--nodes={self.listed}", f"--id={id}", f"--data={self.folder / str(id)}"
-        self.start(id, [sys.executable, "-c", program, "run", service, *own])
+        self.start(id, [sys.executable, "-c", program, "run", service, *own, *self._options])
 
     def client(self, machine=None, *, via=None):
         nodes = self.listed if via is None else self.list_of(via)

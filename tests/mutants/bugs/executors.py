@@ -8,6 +8,7 @@ from tests.mutants.bug import Bug, Mistake
 from totora.raft.node.health.handover import Handover
 from totora.sqlite.methods.executors import Executors
 from totora.sqlite.methods.revocable import RevocableConnection
+from totora.state.execution.releases import Releases
 from totora.state.stored.applier import StoredApplier
 
 __all__ = ["BUGS"]
@@ -29,6 +30,18 @@ BUGS: Final = (
         "A leader executes nothing while an older SQLite is about to take over.",
         (Executors._waits_for, "now_ns < until_ns", "False"),
         "test_newer_leader_executes_nothing_before_it_hands_over",
+    ),
+    _bug(
+        "newer_leader_pauses_before_it_hands_over",
+        "A leader with a newer SQLite makes its first attempt to hand over at once.",
+        (Handover._may_try, "is_urgent or ", ""),
+        "test_newer_leader_executes_nothing_however_often_it_leads",
+    ),
+    _bug(
+        "release_draws_the_leadership_to_a_newer_engine",
+        "No hand-over goes to a newer SQLite for the sake of a release.",
+        (Releases._may_take_over, " and self.has_newer_sqlite(peer) is False", ""),
+        "test_leadership_comes_to_rest",
     ),
     _bug(
         "endless_wait_for_an_older_engine",

@@ -19,6 +19,7 @@ from totora.classes.program.edits.type_diff import TypeDiff
 from totora.classes.program.previous_release import PreviousRelease
 from totora.classes.program.usability import Usability
 from totora.raft.storage.identity import DataDirectory
+from totora.raft.wire import handshake, json_datagrams
 from totora.schema import additions, migration_history
 from totora.schema.catalog import Catalog
 from totora.schema.compatibility import SchemaComparison
@@ -36,6 +37,20 @@ def _bug(name: str, breaks: str, mistake: Mistake, test: str, source: str = "des
 
 
 BUGS: Final = (
+    _bug(
+        "host_with_other_scripts_is_admitted",
+        "Nodes with SQLite methods refuse each other if their scripts in force differ.",
+        (handshake.check_hello, "_script_refusal(hello, local) or ", ""),
+        "test_majority_serves_right_values",
+        "reference/sqlite-machine.md",
+    ),
+    _bug(
+        "datagram_lacks_the_declarations",
+        "Over UDP too, a version waits while the members' declarations differ.",
+        (json_datagrams.encode_datagram, "hello.declarations,", "None,"),
+        "test_version_waits_while_the_declarations_differ",
+        "reference/sqlite-machine.md",
+    ),
     _bug(
         "release_adds_and_lacks",
         "A release that lacks an addition of another one adds nothing itself.",

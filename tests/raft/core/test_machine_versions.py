@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import pytest
 
+from totora.config import Settings
 from totora.errors import ConfigurationError
 from totora.raft.core import effects as fx
 from totora.raft.core.batch import Kind
 
 from .changes import ask, in_force, upgraded, wanted
 from .cluster import Cluster
-from .snapshots import left_behind
+from .snapshots import STEP_BYTES, fill, left_behind
 
 
 def elected_cluster(*versions: int, joiners: int = 0) -> Cluster:
@@ -150,3 +151,27 @@ def test_old_member_rejects_newer_snapshot() -> None:
     with pytest.raises(ConfigurationError, match="start the newer program"):
         c.fetch(3)
     assert not c.found(3, fx.Install)
+
+
+@pytest.mark.parametrize(
+    ("versions", "lacking"),
+    [((0, 0, 0), []), ((0, 0, 1), []), ((0, 1, 1), [1]), ((0, 0, 1, 1, 1), [1, 2]), ((0, 0, 0, 1, 1), [])],
+)
+def test_voter_lacks_a_machine_if_most_others_have_one(versions: tuple[int, ...], lacking: list[int]) -> None:
+    c = elected_cluster(*versions)
+    assert [id for id, node in c.nodes.items() if node.state.lacks_machine] == lacking
+
+
+def test_leader_without_a_machine_offers_no_snapshot_to_followers_with_one() -> None:
+    settings = Settings(snapshot_bytes=STEP_BYTES)
+    c = Cluster(3, settings=settings, is_founded=True, machine_versions={2: 1, 3: 1})
+    c.elect(1)
+    c.deliver()
+    c.crash(3)
+    for _ in range(2):
+        fill(c)
+        c.take_snapshot(1)
+    c.restart(3)
+    c.advance(300)
+    assert c.nodes[1].role.progress[3].phase == "snapshot"
+    assert not c.found(3, fx.Fetch)
