@@ -213,7 +213,8 @@ def _check_declarations(record: Record, evolution: Evolution) -> None:
             raise ConfigurationError(f"{added}, so stored values lack it: give it a constant default")
         if record.in_order and any(later.since < field.since for later in fields[position:]):
             raise ConfigurationError(
-                f"{added}, and is stored by position: move it to the end, or give the later ones that version"
+                f"{added}, and is stored by position: if the later ones are new, give them that version or a later "
+                "one; otherwise move it to the end"
             )
 
 
