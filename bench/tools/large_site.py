@@ -1,13 +1,15 @@
 """Measure the everyday jobs of a large Django site on three nodes, beside a plain SQLite file in WAL mode.
 
-    python -m bench.large_site [--megabytes 100,1000] [--rows 100000]
+    python -m bench.large_site [--megabytes 400,4000] [--rows 100000] [--skip JOB...]
 
 Each megabyte of the forum has 1,000 posts, 2,000 votes and 100 topics. Its other 97 tables are empty.
-A run needs up to 15 times that size on the disk. All
-settings have their defaults. Django's jobs also run on the file. The others are compared with the quickest of three copies
-of the file with SQLite's backup. They include the start of Python, which makes their growth look smaller.
+A run needs up to 15 times that size on the disk. All settings have their defaults, but `compare`, `snapshot` and
+`members add` may take an hour, as in the scripts of `deploy/`. Django's jobs also run on the file, and `iterator()` reads at
+most a million posts. The other jobs are compared with the quickest of three copies of the file with SQLite's backup. They
+include the start of Python, which makes their growth look smaller. The verification, the export and the restore read the
+file of the job `backup`.
 
-Prints a JSON line for each job and size, and exits with 1 if a job or a read fails.
+Prints a JSON line for each job and size. It continues after a job or a read has failed, and then exits with 1.
 Names that begin with file_ are of the plain file.
 
     seconds       the job itself. Adoption is that of one host, and a restore includes the start of its node
@@ -28,14 +30,14 @@ import sqlite3
 import subprocess
 import sys
 import time
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final, TypeAlias
 
 from bench.harness.folders import ROOT, scratch
 from bench.harness.options import argument_parser, numbers
-from bench.harness.output import emit
+from bench.harness.output import emit, reporting_failure
 from bench.harness.usage import peak_mib, reset_peaks
 from bench.systems.forum.nodes import SERVICE, TIMEOUT_S, Nodes, environment
 
@@ -110,82 +112,164 @@ def measure_copy(file: Path) -> Figures:
     return figures
 
 
-def move(file: Path, nodes: Nodes) -> Results:
-    adopt = "restore", file, "--objects", SERVICE, "--data", "{data}", "--nodes", nodes.listed, "--write"
-    with measuring(nodes) as figures:
-        nodes.totora_for([1], *adopt)
-    yield "adoption", figures
-    nodes.totora_for([2, 3], *adopt)
-    with measuring(nodes) as figures:
-        nodes.run(1, 2, 3)
-    yield "first start", figures
+def side_by_side(figures: Figures, plain: Figures) -> Figures:
+    """Add the figures of the plain file to those of the nodes."""
+    if figures.get("rows") != plain.get("rows"):
+        raise RuntimeError(f"the job has {figures['rows']} rows, but {plain['rows']} with the file")
+    return figures | {f"file_{key}": value for key, value in plain.items()}
 
 
-def use(file: Path, nodes: Nodes, rows: int) -> Results:
-    for name, run, words in (
-        ("iterator()", run_job, ["iterate"]),
-        ("data migration", run_beside_reads, ["migrate_data", str(rows)]),
-        ("rebuilt table", run_beside_reads, ["rebuild"]),
-    ):
-        plain, figures = run(file, None, *words), run(file, nodes, *words)
-        if figures.get("rows") != plain.get("rows"):
-            raise RuntimeError(f"{name} has {figures['rows']} rows, but {plain['rows']} with the file")
-        yield name, figures | {f"file_{key}": value for key, value in plain.items()}
+class Site:
+    """The jobs at one size. Each returns its figures, and they run in the order of `JOBS`."""
+
+    def __init__(self, file: Path, nodes: Nodes, posts: int, rows: int) -> None:
+        self._file, self._nodes, self._posts, self._rows = file, nodes, posts, rows
+        self._backup = file.with_name("backup")
+
+    def _adopt(self, ids: list[int]) -> None:
+        options = "--objects", SERVICE, "--data", "{data}", "--nodes", self._nodes.listed, "--write"
+        self._nodes.totora_for(ids, "restore", self._file, *options)
+
+    def adoption(self) -> Figures:
+        with measuring(self._nodes) as figures:
+            self._adopt([1])
+        return figures
+
+    def first_start(self) -> Figures:
+        self._adopt([2, 3])
+        with measuring(self._nodes) as figures:
+            self._nodes.run(1, 2, 3)
+        return figures
+
+    def _beside_file(self, run: Callable[..., Figures], *words: object) -> Figures:
+        plain = run(self._file, None, *words)
+        return side_by_side(run(self._file, self._nodes, *words), plain)
+
+    def iterator(self) -> Figures:
+        return self._beside_file(run_job, "iterate")
+
+    def data_migration(self) -> Figures:
+        return self._beside_file(run_beside_reads, "migrate_data", self._rows)
+
+    def rebuilt_table(self) -> Figures:
+        """This job needs the most disk space, so the plain file is deleted before the nodes begin."""
+        plain = run_beside_reads(self._file, None, "rebuild")
+        for path in self._file.parent.glob(f"{self._file.name}*"):
+            path.unlink()
+        figures = run_beside_reads(self._file, self._nodes, "rebuild")
+        # SQLite's WAL shrinks only at a later write.
+        self._nodes.totora("sql", "--write", "--timeout", TIMEOUT_S, "DELETE FROM forum_vote WHERE id = 1")
+        return side_by_side(figures, plain)
+
+    def _command(self, *words: object) -> Figures:
+        with measuring(self._nodes) as figures:
+            self._nodes.totora(*words)
+        return figures
+
+    def backup(self) -> Figures:
+        return self._command("backup", self._backup)
+
+    def verification(self) -> Figures:
+        return self._command("backup", "--verify", self._backup)
+
+    def export(self) -> Figures:
+        """An export from the cluster would first repeat the job `backup`, so this one reads its file."""
+        exported = self._file.with_name("exported.db")
+        try:
+            figures = self._command("export", "--data", self._backup, "--sqlite", exported)
+            if run_job(exported, None, "count_posts")["rows"] != self._posts:
+                raise RuntimeError("the export lacks posts")
+        finally:
+            exported.unlink(missing_ok=True)
+        return figures
+
+    def comparison(self) -> Figures:
+        return self._command("compare", "--timeout", TIMEOUT_S)
+
+    def new_member(self) -> Figures:
+        nodes = self._nodes
+        # A deploy ends with snapshots. Node 3 needs none, because it is replaced.
+        nodes.totora_for([1, 2], "snapshot", "--timeout", TIMEOUT_S)
+        nodes.totora("members", "remove", 3)
+        nodes.kill(3)
+        shutil.rmtree(nodes.data(3))
+        with measuring(nodes) as figures:
+            nodes.run(3)
+            nodes.term()  # This waits until the node answers.
+            nodes.totora("members", "add", 3, nodes.addresses[3], "--timeout", TIMEOUT_S)
+        return figures
+
+    def restore(self) -> Figures:
+        self._nodes.kill_all()
+        for id in self._nodes.addresses:
+            shutil.rmtree(self._nodes.data(id), ignore_errors=True)
+        with Nodes(self._file.with_name("restored"), 1) as new:
+            node = "--id", 1, "--data", new.data(1), "--address", new.addresses[1]
+            with measuring(new) as figures:
+                new.totora("restore", self._backup, *node, "--write")
+                new.run(1)
+            if run_job(self._file, new, "count_posts")["rows"] != self._posts:
+                raise RuntimeError("the restored node lacks posts")
+        return figures
 
 
-def operate(file: Path, nodes: Nodes, posts: int) -> Results:
-    folder = file.parent
-    with measuring(nodes) as figures:
-        nodes.totora("backup", folder / "backup")
-    yield "backup", figures
+JOBS: Final[dict[str, Callable[[Site], Figures]]] = {
+    "adoption": Site.adoption,
+    "first start": Site.first_start,
+    "iterator()": Site.iterator,
+    "data migration": Site.data_migration,
+    "rebuilt table": Site.rebuilt_table,
+    "backup": Site.backup,
+    "verification": Site.verification,
+    "export": Site.export,
+    "comparison": Site.comparison,
+    "new member": Site.new_member,
+    "restore": Site.restore,
+}
 
-    # A deploy ends with snapshots. Node 3 needs none, because it is replaced.
-    nodes.totora_for([1, 2], "snapshot", "--timeout", TIMEOUT_S)
-    nodes.totora("members", "remove", 3)
-    nodes.kill(3)
-    shutil.rmtree(nodes.data(3))
-    with measuring(nodes) as figures:
-        nodes.run(3)
-        nodes.term()  # This waits until the node answers.
-        nodes.totora("members", "add", 3, nodes.addresses[3], "--timeout", TIMEOUT_S)
-    yield "new member", figures
-
-    nodes.kill_all()
-    with Nodes(folder / "restored", 1) as new:
-        node = "--id", 1, "--data", new.data(1), "--address", new.addresses[1]
-        with measuring(new) as figures:
-            new.totora("restore", folder / "backup", *node, "--write")
-            new.run(1)
-        if run_job(file, new, "count_posts")["rows"] != posts:
-            raise RuntimeError("the restored node lacks posts")
-    yield "restore", figures
+NEEDED_BY_ALL: Final = "adoption", "first start"
 
 
-def measure(folder: Path, megabytes: int, rows: int) -> Results:
+def measure(folder: Path, megabytes: int, rows: int, names: list[str]) -> Results:
+    """Yield the figures of each job as soon as it has ended. A failed job is reported, and yields nothing."""
     file, posts = folder / "site.db", megabytes * POSTS_PER_MB
     run_job(file, None, "fill", posts)
     copy = min((measure_copy(file) for _ in range(3)), key=lambda each: each["file_seconds"])
     with Nodes(folder / "cluster", 3) as nodes:
-        yield from ((name, figures | copy) for name, figures in move(file, nodes))
-        yield from use(file, nodes, rows)
-        yield from ((name, figures | copy) for name, figures in operate(file, nodes, posts))
+        site = Site(file, nodes, posts, rows)
+        for name in names:
+            figures: Figures = {}
+            with reporting_failure(f"{name} with {megabytes} MB"):
+                figures = JOBS[name](site)
+            if figures:
+                yield name, figures if "file_seconds" in figures else figures | copy
+                continue
+            for id in nodes.running:
+                print(f"the log of node {id} ends with:\n{nodes.stderr(id)[-2_000:]}", file=sys.stderr)
+            if name in NEEDED_BY_ALL:
+                return
 
 
 def main(arguments: list[str] | None = None) -> int:
     parser = argument_parser(__doc__, folder=True)
-    parser.add_argument("--megabytes", type=numbers, default=[100, 1_000], help="the sizes of the file")
+    parser.add_argument("--megabytes", type=numbers, default=[400, 4_000], help="the sizes of the file")
     parser.add_argument("--rows", type=int, default=100_000, help="how many posts the data migration saves")
+    optional = [name for name in JOBS if name not in NEEDED_BY_ALL]
+    parser.add_argument(
+        "--skip", nargs="+", choices=optional, default=[], metavar="JOB", help="leave these out"
+    )
     options = parser.parse_args(arguments)
+    names = [name for name in JOBS if name not in options.skip]
     first_ratios: dict[str, float] = {}
-    failed_reads = 0.0
+    good_jobs = 0
     for megabytes in options.megabytes:
         with scratch(options.folder) as folder:
-            for name, figures in measure(folder.resolve(), megabytes, options.rows):
+            for name, figures in measure(folder.resolve(), megabytes, options.rows, names):
                 ratio = figures["seconds"] / figures["file_seconds"]
                 growth = ratio / first_ratios.setdefault(name, ratio)
                 emit(job=name, megabytes=megabytes, ratio=ratio, growth=growth, **figures)
-                failed_reads += figures.get("failed_reads", 0)
-    return int(failed_reads > 0)
+                good_jobs += not figures.get("failed_reads")
+    return int(good_jobs < len(names) * len(options.megabytes))
 
 
 if __name__ == "__main__":

@@ -32,6 +32,8 @@ Figures: TypeAlias = dict[str, float]
 
 TEXTS: Final = 1_000
 READ_EVERY_S: Final = 0.02
+ITERATED_MAX: Final = 1_000_000
+"""So many posts have about 1 GB. A read may return 2 GiB, and take 50 s."""
 
 
 def fill(posts: int) -> Figures:
@@ -68,7 +70,8 @@ def count_posts() -> Figures:
 
 
 def iterate() -> Figures:
-    return {"rows": sum(1 for _ in apps.get_model("forum.Post").objects.iterator())}
+    posts = apps.get_model("forum.Post").objects.filter(id__lte=ITERATED_MAX)
+    return {"rows": sum(1 for _ in posts.iterator())}
 
 
 def migrate_data(rows: int) -> Figures:
