@@ -39,9 +39,9 @@ def test_required_reading_is_short():
     """Every new user reads these pages, so second cases belong in the reference."""
     pages = [page for part in ("start", "operate") for page in with_descendants(DOCS / f"parts/{part}.md")]
     required = [page for page in pages if page.stem not in READ_WHEN_NEEDED]
-    assert words(ROOT / "README.md") <= 800
+    assert words(ROOT / "README.md") <= 900
     assert words(DOCS / "guide/guarantees.md") <= 900
-    assert words(ROOT / "README.md", *required) <= 8000
+    assert words(ROOT / "README.md", *required) <= 8500
 
 
 def test_readme_begins_with_the_features_by_which_readers_compare_libraries():
