@@ -253,7 +253,8 @@ def test_operations_end_beside_each_other(run, pair):
     run(*pair)
 
 
-@pytest.mark.parametrize("apart_s", marked([50, 20, 0], release_from=1))
+@pytest.mark.parametrize("apart_s", marked([65, 50, 20, 0], release_from=1))
 @pytest.mark.parametrize("is_idle", marked([False, True], release_from=1))
 def test_three_backups_overlap(run, is_idle, apart_s):
+    """After 65 s, a backup still copies the snapshot, and its node has kept its checkpoint for longer than `PIN_NS`."""
     run("backup", "backup", "backup", apart_s=apart_s, is_idle=is_idle)
