@@ -72,6 +72,13 @@ PROJECTS = {
         upgrade(config, "head")
         assert has_tables(connection) and not has_tables(database)
 """,
+    "connection without a transaction": """
+    with database.connect() as connection:
+        config.attributes["connection"] = connection
+        upgrade(config, "head")
+    with database.connect() as connection:
+        assert connection.exec_driver_sql("SELECT * FROM alembic_version").all() == [("rebuild",)]
+""",
     "connection with foreign keys": """
     event.listen(database, "connect", turn_keys_on)
     with database.begin() as connection:

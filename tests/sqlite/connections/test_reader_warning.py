@@ -46,7 +46,17 @@ def test_sessions_that_only_read_get_one_warning_with_the_remedy(options, warnin
     run_sessions([READ], **options)
     (warning,) = warnings()
     assert warning.levelname == "WARNING"
-    assert all(words in warning.getMessage() for words in ("autocommit=False", "listener", "BEGIN IMMEDIATE"))
+    remedy = "autocommit=False", "listener", "isolation_level = None", "BEGIN IMMEDIATE"
+    assert all(words in warning.getMessage() for words in remedy)
+
+
+@pytest.mark.parametrize(("options", "kept_rows"), [({}, 0), ({"isolation_level": None}, 1)], ids=str)
+def test_rollback_works_only_after_the_whole_remedy(options, kept_rows, warnings):
+    with Session(create_engine(URL, connect_args=options, poolclass=NullPool)) as session:
+        session.execute(text(WRITE))
+        session.rollback()
+        assert session.scalar(text(READ)) == kept_rows
+    assert warnings() == []
 
 
 def test_asynchronous_session_gets_the_warning(warnings):
