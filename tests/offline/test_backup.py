@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.machinery.disks import durable_copy
 from tests.machinery.marks import needs_linux
 from tests.raft.storage.compacted import Compacted, take
 from tests.raft.storage.crashing import Crash, crashes_before, end
@@ -131,7 +132,7 @@ def test_backup_is_on_stable_storage() -> None:
     """Its name is durable too: a power failure may follow as soon as the backup is reported as complete."""
     disk = MemoryDisk("/disk")
     written = write(disk, 4)
-    with open_backup(disk.durable_copy(), "backup") as backup:
+    with open_backup(durable_copy(disk), "backup") as backup:
         assert backup.verify().size_bytes == written.size_bytes
 
 

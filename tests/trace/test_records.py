@@ -17,7 +17,7 @@ from totora.sim.recorder import EVENT_NAMES
 from totora.sim.recording import Recording
 from totora.sim.simulation import Plan, Simulation
 from totora.trace.check import check_trace
-from totora.trace.records import EVENTS, Record, dump_record, load_trace
+from totora.trace.records import EVENTS, Record, dump_record, numbered_trace
 from totora.trace.spec import log_rules, message_rules, servers, specification
 from totora.trace.spec.rules import RULES
 from totora.trace.text import format_records
@@ -64,7 +64,7 @@ def test_field_order_is_irrelevant(lines: list[bytes]) -> None:
 
     again = [json.dumps(shuffled(json.loads(line))) for line in lines]
     assert check_trace(again) == check_trace(lines)
-    assert [dump_record(record) for record in load_trace(lines)] == lines
+    assert [dump_record(record) for _, record in numbered_trace(lines)] == lines
 
 
 @pytest.mark.slow
@@ -215,7 +215,7 @@ def test_format_has_every_event_of_the_core():
 
 @pytest.mark.slow
 def test_records_of_a_report_have_the_same_text(lines):
-    records = list(load_trace(lines))
+    records = [record for _, record in numbered_trace(lines)]
     assert list(format_records(msgspec.to_builtins(records))) == list(format_records(records))
 
 

@@ -26,7 +26,7 @@ from totora.trace.records import (
     Started,
     Step,
     dump_record,
-    load_trace,
+    numbered_trace,
 )
 from totora.trace.spec.specification import Specification, Violation
 
@@ -68,7 +68,7 @@ def test_trace_from_a_file_is_checked_like_the_run_itself() -> None:
     """The file contains all data that the specification checks."""
     records = record_run(3)
     lines = [dump_record(record) for record in records]
-    restored = list(load_trace(lines))
+    restored = [record for _, record in numbered_trace(lines)]
     assert [dump_record(record) for record in restored] == lines
     assert check(restored).committed_index == check(records).committed_index > 10
 
@@ -87,7 +87,7 @@ def test_trace_from_a_file_is_checked_like_the_run_itself() -> None:
 )
 def test_malformed_trace_reports_position(lines: list[str], why: str) -> None:
     with pytest.raises(ValueError, match=why):
-        list(load_trace(lines))
+        list(numbered_trace(lines))
 
 
 # -- invalid traces: each has one change to a valid trace

@@ -263,9 +263,11 @@ def test_snapshot_is_sent_verbatim(piece_bytes: int) -> None:
     sender, disk = opened(disk_of({NAME: DATA})), WatchedDisk()
     files = opened(disk)
     incoming = files.receive(SNAPSHOT)
-    while incoming.size_bytes_received < SNAPSHOT.size_bytes:
-        offset = incoming.size_bytes_received
-        incoming.write(offset, sender.read(SNAPSHOT, offset, piece_bytes))
+    offset = 0
+    while offset < SNAPSHOT.size_bytes:
+        piece = sender.read(SNAPSHOT, offset, piece_bytes)
+        incoming.write(offset, piece)
+        offset += len(piece)
     assert sender.read(SNAPSHOT, SNAPSHOT.size_bytes, 10) == b""
     assert files.found() == [], "nobody takes it before it is complete"
     assert incoming.finish().encode() == fold(HISTORY).encode()
@@ -283,14 +285,14 @@ def test_chunks_must_be_in_order() -> None:
     incoming.write(10, DATA[10:70])
     incoming.write(0, DATA[:70])
     incoming.write(70, b"")
-    assert incoming.size_bytes_received == 70
     with pytest.raises(ProtocolError, match="a chunk at 71, and 70 bytes are here"):
         incoming.write(71, b"x")
     with pytest.raises(ProtocolError, match="a chunk at -1"):
         incoming.write(-1, b"x")
     with pytest.raises(ProtocolError, match=f"bytes of a file of {len(DATA)}"):
         incoming.write(70, DATA[70:] + b"x")
-    assert incoming.size_bytes_received == 70
+    with pytest.raises(ProtocolError, match="and 70 bytes are here"):
+        incoming.write(71, b"x")
     incoming.write(70, memoryview(DATA)[70:])
     incoming.finish()
 

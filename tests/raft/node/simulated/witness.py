@@ -11,6 +11,7 @@ import random
 from collections import Counter
 from dataclasses import dataclass
 
+from tests.machinery.disks import durable_copy
 from totora.errors import ProtocolError
 from totora.ports import Stream
 from totora.raft.core.batch import Batch
@@ -52,7 +53,7 @@ class Kept:
 
 def kept_by(disk: MemoryDisk) -> Kept:
     """Open a copy of the disk as a node would, and read all data."""
-    copy = disk.durable_copy()
+    copy = durable_copy(disk)
     if "IDENTITY" not in copy.names:
         return Kept(None, HardState(), [])
     identity = read_identity(copy)
