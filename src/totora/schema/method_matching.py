@@ -50,7 +50,8 @@ class MethodMatching(Matching):
         """
         count, position = len(self.missing), other.fields.index(read)
         super()._note_missing(own, other, read)
-        for written in own.fields[position : position + 1]:
+        if position < len(own.fields):
+            written = own.fields[position]
             is_alike = self._source.format(written.kind) == self._target.format(read.kind)
             if is_alike and written.since == 1 and written not in self._sources(own, other):
                 self.conflicts.extend(f"{text}, which may have been renamed" for text in self.missing[count:])
@@ -108,8 +109,8 @@ class MethodMatch(CallMatch):
 
     def _match_result(self, written: Schema, read: Schema, in_force: InForce) -> None:
         self.result = result = self.matching(written, read, Purpose.RESULT, in_force)
-        for problem in result.conflicts:
-            raise Mismatch(problem)
+        if result.conflicts:
+            raise Mismatch(result.conflicts[0])
 
 
 def serves_fully(node: Interface, caller: Interface, name: str) -> bool:

@@ -197,7 +197,8 @@ class HiddenFields:
 
     def _require_kept_items(self) -> None:
         for part, former, place in self._changed_lists:
-            for record, name in lost_values(part, former, self._unset_in):
+            if (lost := next(lost_values(part, former, self._unset_in), None)) is not None:
+                record, name = lost
                 raise _refusal(record, name, place)
 
     def _note_copy(self, fields: Iterable[str], place: str) -> None:

@@ -199,8 +199,9 @@ def _fitted_values(
         if own.digest == agreed.schema.digest:
             continue
         if is_forced or any(each.expected is not None for each in found.values()):
-            for field in sorted(lacked_fields(own, agreed.schema, program_of(version) or 1)):
-                raise InvalidRequest(reset_text(".".join(field), source.owner))
+            lacked = lacked_fields(own, agreed.schema, program_of(version) or 1)
+            if lacked:
+                raise InvalidRequest(reset_text(".".join(min(lacked)), source.owner))
         values = state.imported(place, values, is_set=isinstance(source, SetSource))
         fitted.update((at, replace(found[at], value=each)) for at, each in zip(found, values, strict=True))
     return fitted

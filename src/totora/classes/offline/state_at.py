@@ -193,8 +193,8 @@ class Replay:
         self._reader.last_index = index
         self._applier.committed(index)
         self._turns.run()
-        for conflict in self._whole.program.usability.conflicts():
-            raise ConfigurationError(f"the log holds data of another type: {conflict.text}")
+        if conflicts := self._whole.program.usability.conflicts():
+            raise ConfigurationError(f"the log holds data of another type: {conflicts[0].text}")
 
 
 class _Reader:

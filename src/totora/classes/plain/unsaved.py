@@ -122,7 +122,8 @@ def _as_data(seen: set[int], value: Any) -> object:
 
 def require_saved(replica: Replicated) -> None:
     """Check that no command has changed an attribute that snapshots lack. Raises SnapshotFailed if one has."""
-    for name in saved_of(replica).unsaved:
+    if unsaved := saved_of(replica).unsaved:
+        name = next(iter(unsaved))
         raise SnapshotFailed(
             f"{type(replica).__name__}.{name} is changed by a command, and no snapshot contains it: annotate it in the class, "
             f"as in `{name}: dict[str, int]`, or assign it in prepare() if it follows from the state"

@@ -151,8 +151,8 @@ class KeptQueues:
             return
         # A wrong `Removed` or `Since` has discarded an object that the log still uses. This node must stop before a
         # snapshot replaces that object's entries.
-        for conflict in conflicts_of_marks(catalog, self._release):
-            raise ConfigurationError(conflict.text)
+        if conflicts := conflicts_of_marks(catalog, self._release):
+            raise ConfigurationError(conflicts[0].text)
         self.undeclared = self.own_parts - catalog.objects.keys()
         self._keep(
             [name for name in queues_in(catalog) if not isinstance(self._release.objects.get(name), Queue)]
@@ -164,9 +164,9 @@ class KeptQueues:
             return
         declared = self._release.objects.keys()
         kept = {part for name in queues for part in (LEASES, *parts_of_queue(name))}
-        for name in sorted((kept - {LEASES}) & declared):
+        if clashing := (kept - {LEASES}) & declared:
             raise ConfigurationError(
-                f"the cluster has a queue {name!r}: give the object of this program another name"
+                f"the cluster has a queue {min(clashing)!r}: give the object of this program another name"
             )
         for name in sorted(self._objects.keys() - declared - kept):
             self._remove(name)

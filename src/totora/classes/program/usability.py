@@ -173,8 +173,8 @@ class Usability:
         for name, agreed in self._database.agreed.items():
             if not self._holds(name, agreed):
                 raise lost_in_conversion(".".join(name))
-        for conflict in self.conflicts():
-            raise lost_in_conversion(f"values ({conflict.text})")
+        if conflicts := self.conflicts():
+            raise lost_in_conversion(f"values ({conflicts[0].text})")
 
     def _holds(self, name: Name, agreed: Agreed) -> bool:
         """Whether this release declares all stored data of an attribute, apart from what it explicitly removes."""

@@ -128,7 +128,8 @@ def check_restored(
             f"this program cannot save the state that it has restored: {error.why}"
         ) from error
     names = changed_by_prepare(objects) or differing(saved, capture.all_checksums)
-    for name in names or _with_merged_keys(objects):
+    name = names[0] if names else next(_with_merged_keys(objects), None)
+    if name is not None:
         raise ConfigurationError(
             f"this program changes the stored values of {shown(name)} when it restores them: change them in a "
             "@migration, not in __post_init__ or prepare(). If it is an index, prepare() need not "

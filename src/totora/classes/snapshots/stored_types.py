@@ -328,7 +328,8 @@ def _compatible_catalog(text: str, own: Catalog, *, may_add: bool = False) -> tu
     former, version = _catalog_in(text)
     if may_add and any(Upgrade(former, own, version).snapshot_conflicts()):
         own = Additions(own, former, version or 1).rest
-    for conflict in Upgrade(former, own, version).snapshot_conflicts():
+    conflict = next(Upgrade(former, own, version).snapshot_conflicts(), None)
+    if conflict is not None:
         raise ConfigurationError(f"the snapshot holds data of another type: {conflict.text}")
     return former, version
 

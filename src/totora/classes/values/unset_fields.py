@@ -140,9 +140,9 @@ def _fields_to_enter(kind: type) -> tuple[str, ...] | None:
     if issubclass(kind, Mapping | list | tuple | set | frozenset) and not is_dataclass(kind):
         return None
     with suppress(NameError):
-        for info in types_in(kind)[:1]:
-            if fields := getattr(info, "fields", ()):
-                return tuple(field.name for field in fields if _have_defaults(walk(field.type)))
+        types = types_in(kind)
+        if types and (fields := getattr(types[0], "fields", ())):
+            return tuple(field.name for field in fields if _have_defaults(walk(field.type)))
     return fields_of(kind)
 
 

@@ -177,7 +177,8 @@ class AttributeReader:
 
     def _outcome(self, keys: Keys, kept: bytes) -> dict[str, Any]:
         results = msgspec.msgpack.decode(kept[ID_BYTES:], type=Results)
-        for raised in results.raised:
+        if results.raised:
+            raised = results.raised[0]
             return {"error": raised.kind.rpartition(":")[2], "message": raised.text}
         (value,) = msgspec.msgpack.decode(results.values, type=list[msgspec.Raw])
         schema = keys.result_types.get(kept[:ID_BYTES], b"")

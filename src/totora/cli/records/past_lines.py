@@ -43,7 +43,8 @@ class PastLines:
         if exists:
             self._note_fetches(line)
             return Outcome.CHANGE
-        for first in touches[-1:]:
+        if touches:
+            first = touches[-1]  # The list begins with the latest.
             self._deleted.add(first.command, first.entry)
         return Outcome.ADD
 

@@ -300,9 +300,12 @@ class Table(TableView[K, V], MutableMapping[K, V]):
 
     def popitem(self) -> tuple[K, V]:
         """Delete the last row, and return its key and value. Raises KeyError if the table is empty."""
-        for key in reversed(self):
-            return key, self.pop(key)
-        raise KeyError("popitem(): dictionary is empty")
+        keys = reversed(self)
+        try:
+            key = next(keys)
+        except StopIteration:
+            raise KeyError("popitem(): dictionary is empty") from None
+        return key, self.pop(key)
 
     def clear(self) -> None:
         """Delete all rows."""
