@@ -8,7 +8,7 @@ may be with transactional classes, so a default in a result does less harm than 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from itertools import cycle
+from itertools import cycle, islice
 from typing import Final
 
 from .fitting import has_type
@@ -75,7 +75,7 @@ class MethodMatching(Matching):
         self.risks.append(
             f"{name} is {self._source.format(writer)} in one release, and {self._target.format(reader)} in the other"
         )
-        for _, own, other in zip(range(max(len(written), len(read))), cycle(written), cycle(read)):
+        for own, other in _paired_items(written, read):
             self._compare(own, other, f"an item of {name}")
         return True
 
@@ -97,6 +97,16 @@ def _encoding(schema: Schema, kind: Kind) -> tuple[str | None, tuple[Kind, ...]]
         return form, tuple(field.kind for field in record.fields)
     kind = kind if isinstance(kind, Compound) else Compound(kind)
     return _FORMS.get(kind.kind), kind.of[1:] if kind.kind == "dict" else kind.of
+
+
+def _paired_items(written: tuple[Kind, ...], read: tuple[Kind, ...]) -> Iterator[tuple[Kind, Kind]]:
+    """Pair the type of each written item with the type as which it is read.
+
+    A list or a dict has one type for all its items, while a tuple or a record has one for each field. So the shorter side
+    is repeated. If one side has no types of items, there are no pairs.
+    """
+    count = max(len(written), len(read))
+    return islice(zip(cycle(written), cycle(read)), count)
 
 
 class MethodMatch(CallMatch):
