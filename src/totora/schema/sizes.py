@@ -78,7 +78,7 @@ def _add(values: Collection[Any], size_bytes: int) -> int:
         elif not isinstance(value, Enum):
             size_bytes = _add(field_values_of(value).values(), size_bytes)
     if size_bytes > ENCODED_BYTES_MAX:
-        raise EntryTooLarge(size_bytes, ENTRY_BYTES_MAX, "an entry with a beginning")
+        raise EntryTooLarge(size_bytes, ENTRY_BYTES_MAX, is_partial=True)
     return size_bytes
 
 
