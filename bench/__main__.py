@@ -48,11 +48,11 @@ CASES: Final = {
     ),
     # Election timeouts are random, so the spread is part of the result.
     "failover": Plan(60, "--trials 5", "--trials 1", spread_max=0),
-    "steady": Plan(340, "--seconds 100", "--seconds 2 --scale 0.01", spread_max=0),
     "sqlite_shop": Plan(400, "--rounds 3 --seconds 5", TINY_SHOP),
+    "tickets": Plan(260, "--rounds 3 --seconds 5", "--rounds 1 --seconds 0.05 --workers 1"),
+    "steady": Plan(340, "--seconds 100", "--seconds 2 --scale 0.01", spread_max=0),
     "log_uses": Plan(160, "--rounds 5 --seconds 2", "--rounds 1 --seconds 0.1 --entries 1000"),
     "shop": Plan(265, "--rounds 3 --seconds 5 --calls mix page transfer", TINY_SHOP),
-    "tickets": Plan(260, "--rounds 3 --seconds 5", "--rounds 1 --seconds 0.05 --workers 1"),
     "django_pages": Plan(380, "--rounds 5 --seconds 2", "--rounds 1 --seconds 0.05 --workers 1"),
     "web_workers": Plan(115, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.1 --workers 1,2"),
     "etcd_api": Plan(110, "--rounds 3 --seconds 2", "--rounds 1 --seconds 1"),
@@ -85,10 +85,19 @@ def time_limit_s(names: Sequence[str], left_s: float) -> float:
 
 
 def run(is_trial: bool, limit_s: float, only: Sequence[str] = ()) -> None:
-    """only: run these benchmarks, and keep the stored results of the others. Default: all."""
+    """Run the benchmarks, and save the results after each of them.
+
+    only: run these, and keep the stored results of the others, which must be from the same hardware. Default: all.
+    """
     deadline_s = time.monotonic() + limit_s
     current = new_results(is_trial)
     results = Results.load(RESULTS) if only else current
+    if current.hardware != results.hardware:
+        # Rates differ between hosts by a factor of two or more, so the pages would compare the hosts.
+        raise SystemExit(
+            f"--only: the other results are from {results.hardware}, but this is {current.hardware}: "
+            "run `make bench` to replace all of them"
+        )
     names = [name for name in CASES if name in only or not only]
     for number, name in enumerate(names):
         arguments = ["-m", f"bench.{name}", *CASES[name].arguments(is_trial)]
@@ -97,7 +106,6 @@ def run(is_trial: bool, limit_s: float, only: Sequence[str] = ()) -> None:
         timeout_s = left_s / 2 if is_trial else time_limit_s(names[number:], left_s)
         results.cases[name] = case = run_case(arguments, timeout_s)
         case.commit = current.commit if only else ""
-        case.hardware = "" if current.hardware == results.hardware else current.hardware
         case.spread_max = CASES[name].spread_max
         results.save(RESULTS)
         _print_outcome(name, case)
@@ -122,7 +130,13 @@ def _print_outcome(name: str, case: Case) -> None:
 def main() -> int:
     parser = argument_parser(__doc__)
     sizes = parser.add_mutually_exclusive_group()
-    sizes.add_argument("--only", nargs="+", choices=CASES, default=(), help="keep the results of the others")
+    sizes.add_argument(
+        "--only",
+        nargs="+",
+        choices=CASES,
+        default=(),
+        help="keep the results of the others; needs the same hardware",
+    )
     sizes.add_argument("--trial", action="store_true", help="use tiny sizes, to check that everything runs")
     sizes.add_argument("--targets", action="store_true", help="check the targets instead, and write nothing")
     parser.add_argument("--minutes", type=float, default=MINUTES, help="stop measuring after this time")

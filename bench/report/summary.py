@@ -139,6 +139,12 @@ def _items(*sentences: str) -> str:
     return "\n".join(paragraph(f"* {sentence}", indent="  ") for sentence in sentences)
 
 
+def _hardware_note(results: Results) -> list[str]:
+    """Return a paragraph that warns of figures from several hosts, or none if one host has measured all."""
+    is_mixed = any(case.hardware for case in results.cases.values())
+    return ["These figures come from different machines."] if is_mixed else []
+
+
 def opening(results: Results) -> str:
     """The chart, and a sentence for each main figure."""
     log, failover, sqlite, shop = main_figures(results)
@@ -155,7 +161,7 @@ def opening(results: Results) -> str:
     )
     image = "![A bar chart of the comparisons in the following list](performance.svg)"
     warning = [with_trial_warning(results, "")] if results.is_trial else []
-    return "\n\n".join([image, *warning, items])
+    return "\n\n".join([image, *warning, items, *_hardware_note(results)])
 
 
 def _about(samples: Samples, subject: str, text: str) -> str:
@@ -167,19 +173,30 @@ def _about(samples: Samples, subject: str, text: str) -> str:
 
 
 def headline(results: Results) -> str:
-    """Three rounded figures for the README, one of them beside that of PostgreSQL."""
-    log, failover, _, _ = main_figures(results)
+    """The rounded figures for the README. Each rate stands beside a less favourable case, or beside PostgreSQL's."""
+    log, failover, shop, _ = main_figures(results)
+    busy = _about(log.own, "The log", "commits {} small entries per second, with 1,024 in flight")
+    single_rate = results["compare"].samples("per_s", system="totora", load=ONE_CALLER)
+    single = _about(single_rate, "A single caller", "commits {}")
+
+    own_shop = _about(shop.own, "A shop with SQLite methods", MIX)
+    other_shop = _about(
+        shop.others.get("psycopg", Samples()), "Replicated PostgreSQL, whose reads are weaker,", "answers {}"
+    )
+
     own, postgresql = _bookings(results)
     booked = _about(
         own, "SQLAlchemy", "commits {} transactions per second, each with a read, an update and an insert"
     )
     compared = _about(postgresql, "Replicated PostgreSQL", "commits {} in the same run")
+
     items = _items(
-        _about(log.own, "The log", "commits {} small entries per second, with 1,024 in flight"),
+        f"{busy} {single}",
+        f"{own_shop} {other_shop}",
         f"{booked} {compared}",
-        _about(failover.own, "Failover", "takes {} ms after `kill -9`, but 1 to 2 s after a power failure"),
+        _about(failover.own, "Failover", "takes {} ms after `kill -9`"),
     )
     method = (
-        "`make bench` [measures](docs/performance.md) three nodes on one machine, which sync every write:"
+        "`make bench` [measures](docs/performance.md) three nodes that share a machine and sync every write:"
     )
-    return "\n\n".join([with_trial_warning(results, method), items])
+    return "\n\n".join([with_trial_warning(results, method), items, *_hardware_note(results)])

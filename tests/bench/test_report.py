@@ -3,18 +3,20 @@
 import importlib
 import random
 import re
+import sys
 from importlib.util import find_spec
 from xml.etree import ElementTree as ET
 
 import pytest
 
+from bench import __main__ as command_line
 from bench.__main__ import CASES, MINUTES, RESULTS, TARGETS, check_targets, time_limit_s
 from bench.harness.folders import ROOT
 from bench.report import pages
 from bench.report.chart import chart
 from bench.report.recording import run_case
 from bench.report.results import Case, Results, Samples
-from bench.report.summary import BUSY, databases, headline, opening
+from bench.report.summary import BUSY, ONE_CALLER, databases, headline, opening
 from bench.report.tables import BLOCKS
 from support.waiting import HANG_S
 
@@ -85,9 +87,72 @@ def test_sentences_are_true_whichever_system_wins(factor, time, rate):
     assert failover.endswith(f"takes 2.00 ms: {time}.")
 
 
-def test_readme_has_three_rounded_figures():
-    log, _, _ = items_of(headline(with_systems(totora=123.4, channels=4)))
-    assert log.startswith("The log commits about 120,000 small entries")
+def test_readme_gives_a_single_caller_beside_the_best_case():
+    results = with_systems(totora=123.4, channels=4)
+    results["compare"].lines.append({"system": "totora", "load": ONE_CALLER, "per_s": [1_670]})
+    assert items_of(headline(results))[0] == (
+        "The log commits about 120,000 small entries per second, with 1,024 in flight. "
+        "A single caller commits about 1,700."
+    )
+
+
+def test_readme_gives_the_shop_beside_postgresql():
+    assert items_of(headline(with_systems(methods=0.591, apply=0.7, psycopg=1.48)))[1] == (
+        "A shop with SQLite methods answers about 590 mixed reads and writes per second. "
+        "Replicated PostgreSQL, whose reads are weaker, answers about 1,500."
+    )
+
+
+def test_readme_gives_only_the_measured_time_of_a_failover():
+    assert items_of(headline(with_systems(totora=0.1)))[3].startswith(
+        "Failover takes about 20 ms after `kill -9`."
+    )
+
+
+def test_make_bench_measures_every_figure_of_the_readme():
+    results = Results.load(RESULTS)
+    for name in "compare", "failover", "sqlite_shop", "tickets":
+        assert results[name].command.split() == ["python", "-m", f"bench.{name}", *CASES[name].real.split()]
+    assert "not measured" not in " ".join(headline(results).split())
+
+
+@pytest.mark.parametrize("block", [headline, opening])
+@pytest.mark.parametrize("hardware", ["", "a faster machine"])
+def test_figures_of_different_machines_say_so(block, hardware):
+    results = with_systems(totora=1)
+    results["compare"].hardware = hardware
+    assert ("different machines" in " ".join(block(results).split())) == bool(hardware)
+
+
+@pytest.fixture
+def repeat_failover(tmp_path, monkeypatch):
+    """Return a function that runs `--only failover` on some hardware, after a whole run on "a slow machine"."""
+    path = tmp_path / "results.json"
+    Results(False, "first", "date", "a slow machine", [], {"compare": Case(), "failover": Case()}).save(path)
+    monkeypatch.setattr(command_line, "RESULTS", path)
+    monkeypatch.setattr(command_line, "run_case", lambda *_: Case("repeated"))
+    monkeypatch.setattr(pages, "generate", lambda _: {})
+    monkeypatch.setattr(sys, "argv", ["bench", "--only", "failover"])
+
+    def repeat(hardware):
+        current = Results(False, "second", "date", hardware, [])
+        monkeypatch.setattr(command_line, "new_results", lambda _: current)
+        return command_line.main()
+
+    return repeat
+
+
+def test_one_benchmark_is_repeated_on_the_same_hardware(repeat_failover):
+    assert repeat_failover("a slow machine") == 0
+    cases = Results.load(command_line.RESULTS).cases
+    assert [(case.command, case.commit) for case in cases.values()] == [("", ""), ("repeated", "second")]
+
+
+def test_one_benchmark_is_refused_on_other_hardware(repeat_failover):
+    stored = command_line.RESULTS.read_bytes()
+    with pytest.raises(SystemExit, match=r"a slow machine, but this is a fast machine: run `make bench`"):
+        repeat_failover("a fast machine")
+    assert command_line.RESULTS.read_bytes() == stored
 
 
 def test_comparison_has_the_rate_of_a_connection():
@@ -96,7 +161,7 @@ def test_comparison_has_the_rate_of_a_connection():
     lines = [{"system": name, "call": "book", "per_s": [rate]} for name, rate in rates.items()]
     results.cases["tickets"] = Case(lines=lines)
     assert "SQLAlchemy | 40.0 | 150 |  |  |" in databases(results)
-    assert items_of(headline(results))[1] == (
+    assert items_of(headline(results))[2] == (
         "SQLAlchemy commits about 40 transactions per second, each with a read, an update and an insert. "
         "Replicated PostgreSQL commits about 150 in the same run."
     )
