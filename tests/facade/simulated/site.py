@@ -21,7 +21,7 @@ PLACES = {"leader": Node, "follower": Node, "client": Client}
 HANG_S = 100
 """In virtual time, and longer than any default timeout."""
 
-TAKES_ANYTHING = {"voter", "if_needed", "force", "peer", "[Wanted(3, *ADDRESS, {})]"}
+TAKES_ANYTHING = {"voter", "if_needed", "peer", "[Wanted(3, *ADDRESS, {})]"}
 """The parameters and shapes for which no value is wrong, because only its truth or its text is used."""
 
 EXPECTED_WARNINGS = {"repaired", "volatile"}

@@ -114,6 +114,14 @@ def fill_disk(host):
     return raising(OSError(errno.ENOSPC, "No space left on device"))
 
 
+def lose_power_with_half_written(host):
+    def interrupt():
+        host.kill()  # This keeps the files of the machine, as if it had synced each part.
+        host.disk.crash(host.chance, "lost")
+
+    return interrupt
+
+
 def lose_power_after(operations):
     return lambda host: lambda: host.lose_power_after(operations)
 
@@ -121,6 +129,7 @@ def lose_power_after(operations):
 ENDS = {
     "kill": kill,
     "full disk": fill_disk,
+    "power within": lose_power_with_half_written,
     **{f"power {operations}": lose_power_after(operations) for operations in range(4)},
 }
 
