@@ -6,24 +6,21 @@ takes over the fingerprint of its cluster, and checks the type by decoding the e
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import Any, Final
+from typing import Any
 
 from ...errors import ConfigurationError
 from ...ports import Ports
 from ...reasons import Reason, with_reason
 from ...schema.entry_types import EntryTypes, NodeTypes
-from ...types import Address, LogIndex
+from ...types import Address
 from ..client.client_stream import ClientIdentity, probe
-from ..core.batch import Batch, Kind
+from ..core.batch import Kind
 from ..core.log import Recovered
+from ..storage.store import batches_after
 from ..storage.wal import WriteAheadLog
 from ..wire.client import BackupStarted, BeginBackup
 from ..wire.entries import EntryCodec
 from ..wire.handshake import Hello
-
-READ_BYTES: Final = 1 << 20
-"""How much of the log is read at once when its entries are checked."""
 
 
 def types_taken_from(hello: Hello, own: NodeTypes) -> NodeTypes | None:
@@ -61,11 +58,3 @@ def require_decodable(
                     f"{entries.explain_payload(payload, error)}: {entries.types.remedy}"
                 )
                 raise with_reason(ConfigurationError(why), Reason.OTHER_STORED_TYPE) from error
-
-
-def batches_after(store: WriteAheadLog, index: LogIndex, recovered: Recovered) -> Iterator[Batch]:
-    """Yield the batches after `index` of a log that was just opened."""
-    while index < recovered.last_index:
-        for batch in store.read(index + 1, recovered.last_index, READ_BYTES):
-            index = batch.last_index
-            yield batch
