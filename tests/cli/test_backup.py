@@ -103,7 +103,7 @@ def test_corrupt_backup_is_not_restored(tmp_path: Path) -> None:
     for words in (("backup", "--verify", file), ("restore", file, "--data", data, "--id", "1", "--write")):
         error = totora(*words).failed()
         assert f": {file} at offset " in error
-        assert error.endswith("the batch is damaged: take another backup")
+        assert error.endswith("the batch is damaged: copy the file again, or use another backup")
     file.write_bytes(whole[:-100])
     assert "cut off" in totora("restore", file, "--data", data, "--id", "1", "--write").failed()
     assert not data.exists()
@@ -111,10 +111,9 @@ def test_corrupt_backup_is_not_restored(tmp_path: Path) -> None:
 
 def test_invalid_arguments(tmp_path: Path) -> None:
     file = tmp_path / "copy"
-    assert totora("backup", "--verify", file).failed() == f"totora backup: {file} is not a file"
-    assert totora("restore", file, "--data", tmp_path / "x", "--id", "1").failed() == (
-        f"totora restore: {file} is not a file"
-    )
+    assert totora("backup", "--verify", file).failed().startswith(f"totora backup: {file} is not a file: ")
+    ended = totora("restore", file, "--data", tmp_path / "x", "--id", "1")
+    assert ended.failed().startswith(f"totora restore: {file} is not a file: ")
     file.write_bytes(b"something else" * 100)
     assert "not a backup of a totora cluster" in totora("backup", "--verify", file).failed()
     nowhere = tmp_path / "nowhere" / "copy"
@@ -140,7 +139,7 @@ def test_nonempty_directory_is_untouched(tmp_path: Path) -> None:
     data = cluster.data_dir(1)
     before = sorted(data.iterdir())
     ended = totora("restore", file, "--data", data, "--id", "1", "--write")
-    assert ended.failed() == f"totora restore: {data} is not empty: give another directory"
+    assert ended.failed().startswith(f"totora restore: {data} is not empty: give another directory. ")
     assert sorted(data.iterdir()) == before
     ended = totora("restore", file, "--data", tmp_path / "new", "--id", "5", "--write")
     assert ended.failed() == (

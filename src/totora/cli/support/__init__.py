@@ -31,4 +31,5 @@
 - `systemd`: tells systemd that a service of `Type=notify` is ready, see sd_notify(3).
 - `text`: text for terminals and JSON: escapes control characters, formats counts and errors.
 - `user_code`: imports the objects of the user, which the command line names as MODULE:NAME.
+- `wrong_files`: tells a user what to do with a path that `totora restore` cannot read.
 """
