@@ -1,5 +1,7 @@
 """The trial of a migration refuses to leave a foreign key without its table. `check-upgrade` judges as a leader does."""
 
+from functools import partial
+
 import pytest
 
 from support.ports import free_addresses
@@ -36,10 +38,10 @@ class Club(SqliteMachine):
     tables = {tables!r}
     migrations = {migrations!r}
 
-    @command
-    def join(self, name: str) -> None:
+    {decorator}
+    def {method}(self, name: str) -> None:
         self.db.execute("INSERT INTO users (name) VALUES (?)", (name,))
-
+{query}
 club = Club()
 service = Service(machine=club)
 """
@@ -71,13 +73,21 @@ def test_new_cluster_and_its_replay_accept_a_migration_that_has_run_elsewhere():
         (RIGHT_REBUILD, None),
     ],
 )
-def test_check_upgrade_reports_a_failed_migration_as_a_node_does(script, cause, tmp_path):
+@pytest.mark.parametrize(
+    ("decorator", "method"), [("@command", "join"), ("", "apply")], ids=["methods", "apply"]
+)
+def test_check_upgrade_reports_a_failed_migration_as_a_node_does(script, cause, decorator, method, tmp_path):
+    query = "" if decorator else "    def query(self, _: None) -> None: ..."
+    source = partial(SERVICE.format, tables=TABLES, decorator=decorator, method=method, query=query)
     former = {"__name__": __name__}
-    exec(SERVICE.format(tables=TABLES, migrations={}), former)  # noqa: S102
-    with Node(1, free_addresses(1), machine=former["club"], data_dir=tmp_path / "data"):
+    exec(source(migrations={}), former)  # noqa: S102
+    with Node(1, free_addresses(1), machine=former["club"], data_dir=tmp_path / "data") as node:
         for _ in range(2):
-            former["club"].join.using(timeout_s=HANG_S).wait("Ann")
-    (tmp_path / "club.py").write_text(SERVICE.format(tables=TABLES, migrations={2: script}))
+            if decorator:
+                former["club"].join.using(timeout_s=HANG_S).wait("Ann")
+            else:
+                node.wait(node.apply, "Ann", timeout_s=HANG_S)
+    (tmp_path / "club.py").write_text(source(migrations={2: script}))
     options = "--objects=club:service", "--data", tmp_path / "data"
     ended = totora("check-upgrade", *options, PYTHONPATH=str(tmp_path))
     said = " ".join((ended.out + ended.err).split())
