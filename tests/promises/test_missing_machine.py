@@ -86,6 +86,39 @@ def test_one_machine_among_plain_logs_does_not_draw_the_leadership():
     World(1, settings=SNAPSHOTS).run(scenario)
 
 
+@pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
+def test_absent_plain_log_still_counts_against_one_machine(restarts):
+    """As the leader, the host with the machine would compact its log, and the absent node would lose entries."""
+
+    async def scenario(world):
+        first, absent, _ = await start(world, no_machine, no_machine, InMemory)
+        await first.host.running.transfer(1)
+        await absent.host.stop()
+        if restarts:
+            await first.host.stop()
+            await first.start()
+            await (await world.elected()).running.transfer(1)
+        await world.sleep(5)
+        assert world.leader() is first.host
+        assert first.host.running.status().why is None
+
+    World(1).run(scenario)
+
+
+def test_log_shows_that_an_absent_voter_has_a_machine():
+    async def scenario(world):
+        first, absent, last = await start(world, InMemory, InMemory, InMemory)
+        await first.sell()
+        await absent.host.stop()
+        await last.host.stop()
+        await last.start(no_machine)
+        await world.sleep(5)
+        assert world.leader() is first.host
+        assert "no state machine" in last.host.running.status().why
+
+    World(1).run(scenario)
+
+
 @pytest.mark.parametrize("transport", ["tcp", "udp"])
 def test_log_gets_its_first_machine_and_goes_back(transport):
     async def scenario(world):
