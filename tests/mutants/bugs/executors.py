@@ -33,7 +33,7 @@ BUGS: Final = (
     ),
     _bug(
         "newer_leader_pauses_before_it_hands_over",
-        "A leader with a newer SQLite makes its first attempt to hand over at once.",
+        "A leader with a newer SQLite tries to hand over as long as it holds calls back.",
         (Handover._may_try, "is_urgent or ", ""),
         "test_newer_leader_executes_nothing_however_often_it_leads",
     ),
