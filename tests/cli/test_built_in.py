@@ -134,7 +134,9 @@ def test_guide_gets_deleted_rows_back_and_keeps_later_writes(tmp_path, key):
     with (
         Node(1, nodes, machine=database, data_dir="data", settings=QUICK),
         closing(database.connect(timeout=HANG_S)) as db,
-        Terminal(tmp_path, TOTORA_NODES="1={}:{}".format(*nodes[1])) as terminal,
+        Terminal(
+            tmp_path, TOTORA_NODES="1={}:{}".format(*nodes[1]), SERVICE="totora.sqlite.default:service"
+        ) as terminal,
     ):
         db.executescript(f"""
             CREATE TABLE bookings (id INTEGER {key}, guest);

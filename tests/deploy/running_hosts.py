@@ -4,6 +4,7 @@ Each host is a folder with its own ports. `make test-hosts` runs the same script
 """
 
 import shlex
+import shutil
 import subprocess
 import sys
 from contextlib import ExitStack
@@ -30,7 +31,7 @@ cd "$ROOT"
 case $* in
 "is-enabled --quiet web") ;;
 "is-active --quiet web") test -e active ;;
-"start web")
+"start web" | "enable --now web")
     touch active
     (sh unit || true; rm -f pid active) </dev/null >>journal 2>&1 &
     ;;
@@ -50,6 +51,9 @@ PROGRAMS = {
     "journalctl": 'tail -n 30 "$ROOT/journal"',
     "setpriv": 'shift 5; exec "$@"',
     "sync": "",
+    "chown": "",
+    # `start.sh` sends it a script with paths of the host.
+    "sqlite3": f'sed "s, /var/, $ROOT/var/," | {shutil.which("sqlite3")} "$@"',
     "wait-for-a-request": 'cd "$ROOT"; rm -f served; while [ -e active ] && [ ! -e served ]; do sleep 0.05; done',
 }
 """The stand-ins. They are files, because the scripts of a host run in `sh`, which inherits no functions."""
@@ -72,7 +76,8 @@ class RunningHosts(ExitStack):
         self.desk = Desk(folder / "desk")
         ports = (port for _, port in free_addresses(3 * len(IDS)).values())
         # The scripts find a host by the address of its node, so these must differ.
-        nodes = ",".join(f"{id}=127.0.0.{id}:{next(ports)}" for id in IDS)
+        self.addresses = {id: f"127.0.0.{id}:{next(ports)}" for id in IDS}
+        nodes = ",".join(f"{id}={address}" for id, address in self.addresses.items())
         self.web, self.monitor = ({id: f"127.0.0.1:{next(ports)}" for id in IDS} for _ in range(2))
         self.roots = {id: self.desk.folder / f"host-{id}" for id in IDS}
         # Later lines override those of the page, which would open a port on all addresses.
@@ -97,6 +102,7 @@ class RunningHosts(ExitStack):
         root = self.roots[id]
         for name in "etc/profile.d", "etc/systemd/system", "usr/local/sbin", "opt", "srv":
             (root / name).mkdir(parents=True)
+        (root / "journal").touch()
         (root / "login").write_text(
             f"export ROOT={root} MONITOR={self.monitor[id]} UVICORN_PORT={self.web[id].partition(':')[2]}\n"
             f"export PATH={root}/usr/local/sbin:$PATH PACKAGES=/dev/null\n"
@@ -116,11 +122,16 @@ class RunningHosts(ExitStack):
 
     def start(self, release):
         """Start an empty cluster with an uploaded release."""
+        start = "configure $IDS; for id in $IDS; do on $id 'JOIN= systemctl start web'; done"
+        self.start_with(release, f". ./common.sh; {start}; wait_until_ready $IDS")
+
+    def start_with(self, release, commands):
+        """Choose an uploaded release, start the cluster with these commands, and return their output."""
         self.callback(self._stop)
         self.run(f"rm -r certs; {shlex.join(TOTORA)} certs node-1 node-2 node-3")
-        first = f"ln -sT /srv/releases/{release} /srv/shop; JOIN= systemctl start web"
-        self.run(f". ./common.sh; configure $IDS; for id in $IDS; do on $id '{first}'; done")
-        self.run(". ./common.sh; wait_until_ready $IDS")
+        for root in self.roots.values():
+            (root / "srv/shop").symlink_to(root / f"srv/releases/{release}")
+        return self.run(commands)
 
     def _stop(self):
         self.run('. ./common.sh; for id in $IDS; do on $id "systemctl stop web" & done; wait')
@@ -128,6 +139,10 @@ class RunningHosts(ExitStack):
             sys.stdout.writelines(
                 f"host {id}: {line}" for line in (root / "journal").read_text().splitlines(True)
             )
+
+    def expect_no_requests(self):
+        """Let the scripts go on after a restart without waiting for `note_request`."""
+        self.desk.write("bin/wait-for-a-request", "#!/bin/sh\n")
 
     def note_request(self, id):
         """Tell the scripts that this host has served a request."""

@@ -26,7 +26,7 @@ def test_advised_statement_succeeds_once_a_day(tmp_path):
             re.search(r"`(.*?)`.*`totora (.*) &&", each.failed()).groups() for each in refusals
         }
         assert table in NEXT_PAGE
-        assert command.replace("report", "invoices") in NEXT_PAGE
+        assert command.removeprefix("sql ").replace("report", "invoices") in NEXT_PAGE
         assert totora("sql", "--write", f"CREATE TABLE {table}", *options).code == 0
         # Midnight may let a second one succeed.
         first, *later = (totora(*shlex.split(command), *options) for _ in range(3))

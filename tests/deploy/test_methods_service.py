@@ -1,0 +1,177 @@
+"""A service with SQLite methods follows the pages on deployment, cron jobs, backups and recovery, with their own commands.
+
+The service is the first example of docs/guide/sqlite.md. The tests share one cluster, and each leaves it with three voters.
+"""
+
+import json
+import re
+import shlex
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from support.ports import free_addresses
+from tests.deploy.page import NEXT_PAGE, PAGE
+from tests.deploy.running_hosts import RunningHosts
+from tests.machinery.hosts import IDS
+from tests.machinery.pages import block, guide
+from totora.types import format_address
+
+pytestmark = pytest.mark.slow
+
+BACKUP, RECOVERY = guide("backup"), guide("recovery")
+STORE = block(guide("sqlite"), "python", "class Library").partition("\nwith service.testing")[0]
+WEB = "from fastapi import FastAPI\nimport store\napp = FastAPI()\n" + re.sub(
+    r" +assert .*\n", "", block(PAGE, "py", '@app.get("/healthz")')
+)
+MANAGE = "from store import library\nlibrary.add.using(timeout_s=60).wait('Invoice')\n"
+CRON_TABLE = block(NEXT_PAGE, "sql", "cron_runs").strip()
+RELEASE = {
+    "store.py": STORE.replace("    tables =", f"    migrations = {{2: {CRON_TABLE!r}}}\n    tables ="),
+    "web.py": WEB,
+    "manage.py": MANAGE,
+    "invoices.sh": block(NEXT_PAGE, "sh", "cron_runs"),
+}
+LOGIN = "set -a; . /etc/totora/environment; set +a; PATH=$PATH:/opt/totora/bin"
+"""What `totora.sh` does when root logs in. The shell is not in the folder of the project."""
+
+
+def inline(page, words):
+    """The command within a sentence of the page that has these words."""
+    (found,) = (each for each in re.findall(r"`([^`\n]+)`", page) if words in each)
+    return found
+
+
+class Site:
+    """Types the commands of the pages on the hosts."""
+
+    def __init__(self, hosts):
+        self.hosts = hosts
+
+    def on(self, id, commands):
+        for each, address in self.hosts.addresses.items():
+            commands = commands.replace(f"10.0.0.{each}:7000", address)
+        script = shlex.quote(f"{LOGIN}\n{commands}")
+        return self.hosts.run(f". ./common.sh; on {id} {script}")
+
+    def add(self, title):
+        self.hosts.totora(f"call --timeout 60 --objects store:service add {title}")
+
+    def titles(self):
+        return json.loads(self.hosts.totora("call --timeout 60 --objects store:service titles"))
+
+    def settled_titles(self):
+        """The titles, once the first node has committed and applied all of them, so that it alone can keep them."""
+        self.on(1, "totora compare --timeout 60")
+        return self.titles()
+
+    def finish_restore(self):
+        """Do the steps of a restore that follow the start of the first node."""
+        self.hosts.run(". ./common.sh; wait_until_ready 1")
+        self.on(1, block(BACKUP, "sh", "MIGRATE"))
+        for id in 2, 3:
+            self.on(id, block(BACKUP, "sh", "members add").replace("2 10.0.0.2", f"{id} 10.0.0.{id}"))
+        self.hosts.run(". ./common.sh; wait_until_ready $IDS")
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    """The cluster has started from a SQLite file, and a second release has added the table of the cron jobs."""
+    variables = block(PAGE, "ini", "store:service") + "SERVER='uvicorn web:app'\n"
+    with RunningHosts(tmp_path_factory.mktemp("hosts"), variables, probe="/healthz") as hosts:
+        hosts.expect_no_requests()
+        (hosts.desk.folder / "final.db").unlink()
+        with closing(sqlite3.connect(hosts.desk.folder / "final.db")) as db:
+            db.executescript(re.search(r'tables = "(.*)"', STORE)[1])
+            db.executescript("INSERT INTO books (id, title) VALUES ('1', 'Persuasion')")
+        hosts.upload(1, RELEASE | {"store.py": STORE})
+        hosts.upload(2, RELEASE)
+        assert "books: 1" in hosts.start_with(1, block(PAGE, "sh", "final.db").splitlines()[-1])
+        hosts.run(block(PAGE, "sh", "./deploy.sh").splitlines()[-1])
+        site = Site(hosts)
+        site.on(1, "totora finalize --timeout 60")
+        yield site
+
+
+def test_service_is_called_on_a_host(site):
+    assert "count(*)" in site.on(2, inline(PAGE, "SELECT count(*)").replace("events", "books"))
+    site.on(2, inline(PAGE, "add Emma"))
+    assert {"Persuasion", "Emma"} <= set(site.titles())
+
+
+def test_cron_job_runs_on_one_host(site):
+    job = block(NEXT_PAGE, "text", "invoices.sh").partition(" root ")[2].partition("| logger")[0]
+    outputs = [site.on(id, f"{job} || true") for id in IDS]
+    assert "UNIQUE constraint failed" in "".join(outputs)
+    # Midnight may let a second host run it.
+    days = site.hosts.totora("sql --objects store:service 'SELECT day FROM cron_runs'")
+    assert site.titles().count("Invoice") == len(re.findall(r"\d{4}-\d\d-\d\d", days)) > 0
+
+
+def test_nightly_backup_becomes_a_staging_copy(site):
+    """There is no fourth host, so the staging node gets another directory and port of the first."""
+    site.on(1, "totora-backup; totora check-file --id $TOTORA_ID")
+    site.on(1, "cp $(ls /var/backups/totora/*.backup | tail -n 1) last.backup")
+    address, data = format_address(free_addresses(1)[1]), "/var/lib/totora/staging"
+
+    site.on(1, block(NEXT_PAGE, "sh", "copy.db").splitlines()[0])
+    as_in_start_script = f'as-service totora restore "$PWD/copy.db" --objects $SERVICE --data {data}'
+    assert "restore a backup instead" in site.on(1, f"! {as_in_start_script} --id 1 --nodes 1={address}")
+
+    restore = block(BACKUP, "sh", "totora restore monday").partition("chown")[0].replace("monday", "last")
+    site.on(1, restore.replace("/var/lib/totora/data", data).replace("10.0.0.1:7000", address))
+    node = f"as-service totora run $SERVICE --id 1 --nodes 1={address} --data {data} --join"
+    ask = "totora finalize --timeout 60 >&2 && totora call --timeout 60 --objects $SERVICE titles"
+    assert json.loads(site.on(1, f"{node} -- sh -c '{ask}'")) == site.titles()
+
+
+def test_deleted_rows_come_back(site):
+    site.add("Sanditon")
+    site.hosts.totora("""sql --objects store:service --write "DELETE FROM books WHERE title = 'Sanditon'" """)
+    site.add("Later")
+    expected = sorted([*site.titles(), "Sanditon"])
+    found = site.on(1, block(RECOVERY, "sh", "totora log"))
+    index = json.loads(found.splitlines()[-1])["index"]
+    steps = [
+        block(RECOVERY, "sh", "PYTHONPATH"),
+        block(RECOVERY, "sh", "--at 1203").replace("1203", str(index - 1)).replace("1204", str(index)),
+        block(RECOVERY, "sh", "rows.sql").replace("bookings", "books"),
+        inline(RECOVERY, "foreign_key_check"),
+    ]
+    site.on(1, "\n".join(steps))
+    assert sorted(site.titles()) == expected
+
+
+def test_backup_is_restored(site):
+    expected = site.titles()
+    site.on(1, block(BACKUP, "sh", "totora backup monday"))
+    site.add("Lost")
+    for id in IDS:
+        site.on(id, block(BACKUP, "sh", "before-restore"))
+    site.on(1, block(BACKUP, "sh", "totora restore monday"))
+    site.finish_restore()
+    assert site.titles() == expected
+
+
+def test_one_node_recovers_after_the_loss_of_the_majority(site):
+    expected = site.settled_titles()
+    for id in IDS:
+        assert "its log ends at" in site.on(id, block(RECOVERY, "sh", "stop web\ntotora recover"))
+    site.on(1, block(RECOVERY, "sh", "before-recovery"))
+    for id in 2, 3:
+        site.on(id, block(RECOVERY, "sh", "old-cluster"))
+    site.finish_restore()
+    assert site.titles() == expected
+
+
+def test_database_is_restored_without_its_log(site):
+    expected = site.settled_titles()
+    for id in IDS:
+        site.on(id, block(BACKUP, "sh", "before-restore").replace("before-restore-$(date +%s)", "old"))
+    check = block(RECOVERY, "sh", "PYTHONPATH") + block(RECOVERY, "sh", "state.sqlite").strip()
+    check = check.replace("old/", "/var/lib/totora/old/")
+    site.on(1, check)
+    site.on(1, f"{check} --write\nsystemctl enable --now web")
+    site.finish_restore()
+    assert site.titles() == expected
