@@ -1,6 +1,7 @@
 """A backup of SQLite comes from a node that agrees with a second member, or says what was not confirmed."""
 
 import asyncio
+import os
 import re
 import shutil
 import sqlite3
@@ -23,6 +24,7 @@ from totora.offline import restoring
 from totora.offline.backup import BackupWriter, open_backup
 from totora.offline.download import Unconfirmed, back_up
 from totora.raft.storage.segment import opened
+from totora.raft.storage.snapshots import STEP_BYTES
 from totora.raft.wire.client import NOT_COMPARED, Agreement
 from totora.sim import World
 from totora.sim.env.clock import EPOCH_NS
@@ -322,6 +324,20 @@ def test_lack_of_temporary_space_does_not_stop_a_restore(tmp_path, monkeypatch):
     result = totora("restore", backup, "--id", 1, "--data", tmp_path / "new", "--write")
     assert result.exit_code == 0
     assert "the rows could not be loaded for a check: database or disk is full" in result.stderr
+
+
+def test_deleted_directory_gives_a_backup_with_a_large_checkpoint(tmp_path):
+    """A running node verifies such a file in several steps, and this one has stopped."""
+    nodes = free_addresses(1)
+    with Node(1, nodes, machine=Names(), data_dir=tmp_path / "1", settings=QUICK) as node:
+        for _ in range(8):
+            value = os.urandom(STEP_BYTES // 4).hex()
+            node.wait(node.apply, f"INSERT INTO t VALUES (x'{value}')", timeout_s=HANG_S)
+        assert totora("backup", tmp_path / "nightly", option_of(nodes)).exit_code == 0
+        shutil.rmtree(tmp_path / "1")
+        eventually_in_thread("the node notices that", lambda: node.status().directory_lost, HANG_S)
+        rescued = totora("backup", tmp_path / "rescued", "--id", 1, option_of(nodes))
+        assert rescued.exit_code == 0, rescued.stderr
 
 
 @pytest.mark.parametrize("cause", ["deleted directory", "no majority", "restart"])

@@ -6,17 +6,17 @@ import random
 import pytest
 
 from totora import StorageError
-from totora.raft.storage.snapshot_format import READ_BYTES
-from totora.raft.storage.snapshots import SnapshotFiles
+from totora.raft.storage.snapshots import STEP_BYTES, SnapshotFiles
 from totora.sim.env.disk import MemoryDisk
 
-PARTS = 4
+STEPS = 4
+PART_BYTES = STEP_BYTES // 8
 
 
 def write(files, index, seed=1):
     writer, chance = files.begin(index, 1, b""), random.Random(seed)
-    for _ in range(PARTS):
-        writer.write(chance.randbytes(READ_BYTES))
+    for _ in range(STEPS * STEP_BYTES // PART_BYTES):
+        writer.write(chance.randbytes(PART_BYTES))
     return writer.finish()
 
 
@@ -26,13 +26,13 @@ def files(monkeypatch):
     return SnapshotFiles(MemoryDisk())
 
 
-def test_each_part_is_a_step(files):
+def test_small_parts_share_a_step(files):
     snapshot, damages = write(files, 5), []
-    assert len(list(files.check_in_steps(snapshot, damages.append))) == PARTS
+    assert len(list(files.check_in_steps(snapshot, damages.append))) == STEPS
     assert (files.found(), damages) == ([snapshot], [])
 
 
-@pytest.mark.parametrize("from_end_bytes", [1, 1_000, 2 * READ_BYTES])
+@pytest.mark.parametrize("from_end_bytes", [1, 1_000, 2 * STEP_BYTES])
 def test_damage_is_found(files, from_end_bytes):
     snapshot, damages = write(files, 5), []
     files.disk.flip(files.name_of(snapshot), snapshot.size_bytes - from_end_bytes)

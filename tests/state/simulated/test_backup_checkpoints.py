@@ -10,6 +10,7 @@ from tests.machinery import probe
 from totora import Unavailable
 from totora.offline import download as backup
 from totora.offline.backup import BackupWriter
+from totora.raft.storage import snapshots
 from totora.raft.wire.client import BeginBackup
 from totora.sim.env.disk import MemoryDisk
 
@@ -74,7 +75,7 @@ def test_progress_extends_the_timeout(slow):
 
 
 def test_verification_of_a_reused_checkpoint_extends_the_timeout(monkeypatch):
-    monkeypatch.setattr("totora.raft.storage.snapshots.ONE_STEP_BYTES", 0)
+    monkeypatch.setattr(snapshots, "STEP_BYTES", 1)
     with Service(1) as service:
         service.deploy(release()).ask(1, "book", 8)
         (name,) = service.advance(8).files(1, ".checkpoint")
