@@ -105,6 +105,22 @@ def test_absent_plain_log_still_counts_against_one_machine(restarts):
     World(1).run(scenario)
 
 
+@pytest.mark.parametrize(
+    ("first_program", "second_program"), [(no_machine, InMemory), (InMemory, no_machine)]
+)
+def test_first_of_two_voters_is_the_right_one(first_program, second_program):
+    async def scenario(world):
+        first, second = await start(world, first_program, second_program)
+        await first.sell()
+        await first.host.running.members.add(2, second.host.address)
+        await world.sleep(5)
+        assert world.leader() is first.host
+        assert first.host.running.status().why is None
+        assert (second.host.running.status().why is not None) == (second_program is no_machine)
+
+    World(1, size=1, joiners=1).run(scenario)
+
+
 def test_log_shows_that_an_absent_voter_has_a_machine():
     async def scenario(world):
         first, absent, last = await start(world, InMemory, InMemory, InMemory)

@@ -155,9 +155,17 @@ def test_old_member_rejects_newer_snapshot() -> None:
 
 @pytest.mark.parametrize(
     ("versions", "lacking"),
-    [((0, 0, 0), []), ((0, 0, 1), []), ((0, 1, 1), [1]), ((0, 0, 1, 1, 1), [1, 2]), ((0, 0, 0, 1, 1), [])],
+    [
+        ((0, 1), []),
+        ((0, 0, 1, 1), []),
+        ((0, 0, 0), []),
+        ((0, 0, 1), []),
+        ((0, 1, 1), [1]),
+        ((0, 0, 1, 1, 1), [1, 2]),
+        ((0, 0, 0, 1, 1), []),
+    ],
 )
-def test_voter_lacks_a_machine_if_most_others_have_one(versions: tuple[int, ...], lacking: list[int]) -> None:
+def test_voter_lacks_a_machine_if_a_majority_has_one(versions: tuple[int, ...], lacking: list[int]) -> None:
     c = elected_cluster(*versions)
     assert [id for id, node in c.nodes.items() if node.state.lacks_machine] == lacking
 
