@@ -59,6 +59,20 @@ def test_rollback_works_only_after_the_whole_remedy(options, kept_rows, warnings
     assert warnings() == []
 
 
+@pytest.mark.parametrize(("begin", "kept_rows"), [(["BEGIN IMMEDIATE"], 0), ([], 1)], ids=str)
+def test_savepoint_is_undone_only_after_begin_immediate(begin, kept_rows, warnings):
+    with create_engine(URL, poolclass=NullPool).connect() as connection:
+        connection.begin()
+        for statement in begin:
+            connection.exec_driver_sql(statement)
+        with Session(connection, join_transaction_mode="create_savepoint") as session:
+            session.execute(text(WRITE))
+            session.commit()
+        connection.rollback()
+        assert connection.scalar(text(READ)) == kept_rows
+    assert warnings() == []
+
+
 def test_asynchronous_session_gets_the_warning(warnings):
     async def read():
         engine = create_async_engine(URL, poolclass=NullPool)
