@@ -148,6 +148,12 @@ def check_custom_resources(control: ControlPlane) -> None:
     eventually_in_thread(
         "kubectl can discover the type", lambda: "example.com" in control.read("/apis"), every_s=POLL_S
     )
+    # `kubectl wait` fails at once if the type has no conditions yet.
+    eventually_in_thread(
+        "the type has its conditions",
+        lambda: '"Established"' in control.kubectl("get", "crd/books.example.com", "--output=json"),
+        every_s=POLL_S,
+    )
     control.kubectl("wait", "--for=condition=Established", "crd/books.example.com")
     apply = ("apply", "--server-side", "--filename=-")
     control.kubectl(*apply, stdin=book("Raft"))
