@@ -103,7 +103,7 @@ def test_corrupt_backup_is_not_restored(tmp_path: Path) -> None:
     for words in (("backup", "--verify", file), ("restore", file, "--data", data, "--id", "1", "--write")):
         error = totora(*words).failed()
         assert f": {file} at offset " in error
-        assert error.endswith("the batch is damaged: copy the file again, or use another backup")
+        assert error.endswith("the batch is damaged: take another backup, or copy the file again")
     file.write_bytes(whole[:-100])
     assert "cut off" in totora("restore", file, "--data", data, "--id", "1", "--write").failed()
     assert not data.exists()

@@ -57,7 +57,7 @@ READ_BYTES: Final = 1 << 20
 SPARE_BYTES: Final = 32 << 20
 """If the disk is full, the error message asks for this much free space in addition to the bytes already written."""
 
-ANOTHER: Final = "copy the file again, or use another backup"
+ANOTHER: Final = "take another backup, or copy the file again"
 """The advice for a damaged backup. No part of it can be trusted."""
 
 _NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)

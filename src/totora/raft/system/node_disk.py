@@ -82,6 +82,9 @@ class NodeDisk(RealDisk):
         return lock
 
     def open(self, name: str, *, create: bool = False) -> RealFile:
+        if name in self._descriptors and not os.path.exists(os.path.join(self.path, name)):
+            # Notice a deletion before the regular check does, or the reader would reject the file as damaged.
+            self.missing_file()
         with self._mutex:
             kept = None if self._missing is None else self._descriptors.get(name)
             if kept is not None:
