@@ -425,7 +425,7 @@ def test_first_invalid_step_is_reported(tmp_path: Path) -> None:
         ([*STARTS, step(7, "tick", "follower", 0, None)], "line 5: node 7 is none of the voters"),
         (
             [*STARTS, step(1, "tock", "follower", 0, None)],
-            "line 5: no such event: 'tock'; there are age_requested, change_requested, chunk_requested",
+            "line 5: no such event: 'tock'; there are age_requested, busy_changed, change_requested",
         ),
         ([*STARTS, step(1, "tick", "king", 0, None)], "line 5: no such role: 'king'"),
         (

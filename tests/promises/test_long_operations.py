@@ -23,7 +23,7 @@ from totora.cli.commands import backup, compare, export
 from totora.offline import download
 from totora.offline.backup import BackupWriter
 from totora.raft.client import leader_requests, one_node
-from totora.raft.storage import snapshot_format
+from totora.raft.storage import snapshot_format, snapshots
 from totora.raft.storage.segment import opened
 from totora.raft.wire.client import Agreement
 from totora.sim import World
@@ -69,6 +69,7 @@ def small_chunks(monkeypatch):
     monkeypatch.setattr(reading, "PART_BYTES", CHUNK_BYTES)
     monkeypatch.setattr(saver, "GROUP_BYTES", CHUNK_BYTES)
     monkeypatch.setattr(snapshot_format, "READ_BYTES", CHUNK_BYTES)
+    monkeypatch.setattr(snapshots, "STEP_BYTES", CHUNK_BYTES)
 
 
 def default_timeout_s(cli_command):
