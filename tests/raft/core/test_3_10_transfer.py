@@ -21,6 +21,7 @@ from totora.raft.core.messages import (
     VoteRejected,
 )
 from totora.raft.core.roles import Candidate, Follower
+from totora.raft.core.transfer import has_time_to_wait
 
 from .cluster import MS, Cluster, chosen, sent
 
@@ -657,3 +658,15 @@ def test_request_without_a_target_joins_the_transfer_that_waits():
 
 def test_follower_ignores_the_end_of_a_request():
     assert elected_cluster().step(2, ev.BusyChanged(is_busy=False)) == []
+
+
+def test_end_of_a_request_begins_no_transfer():
+    c = elected_cluster()
+    c.step(1, ev.BusyChanged(is_busy=True))
+    assert c.step(1, ev.BusyChanged(is_busy=False)) == []
+    assert refused(propose(c, 1)) == []
+
+
+@pytest.mark.parametrize(("timeout_s", "may_wait"), [(1.4, False), (1.5, True)])
+def test_caller_needs_three_times_the_wait(timeout_s, may_wait):
+    assert has_time_to_wait(Settings(), round(timeout_s * 1e9)) == may_wait
