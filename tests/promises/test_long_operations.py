@@ -220,6 +220,8 @@ def run(request, tmp_path, monkeypatch):
         await asyncio.gather(*(carry_out(*each) for each in enumerate(operations)))
         writing.cancel()
         assert site.events("snapshot_failed") == site.events("snapshot_not_kept") == []
+        # A save may still be reading rows. Only a stop closes its cursor, which must not be left to another thread.
+        await world.stop_all()
 
     def run(*operations, apart_s=PASS_S / 2, is_idle=False):
         world = World(1, joiners=1, machine=Files, limit_s=2 * HANG_S)
