@@ -16,7 +16,7 @@ from click.testing import CliRunner
 from support.ports import free_addresses
 from support.waiting import HANG_S
 from tests.cli.shell import totora
-from totora import Node, SqlDatabase
+from totora import ConfigurationError, Node, SqlDatabase
 from totora.cli.commands import totora as group
 from totora.types import format_address
 
@@ -74,7 +74,7 @@ def run(words):
     [
         ("old", "totora recover --data"),
         ("old/000000000001.log", "totora recover --data"),
-        ("old/machine", "name one file in it"),
+        ("old/machine", "name one file"),
         ("missing.backup", "check the path"),
         ("s3://bucket/good.backup", "as a file first"),
         ("-", "as a file first"),
@@ -114,6 +114,20 @@ def test_file_is_restored_after_the_advised_program_has_unpacked_it(folder, file
     program = advice.partition("unpack it with ")[2].partition(",")[0].strip("`")
     subprocess.run([*program.split(), file], check=True)
     assert run(f"restore {unpacked} {TARGET} --write").exit_code == 0
+
+
+def test_class_with_tables_names_the_option_that_the_restore_lacked(folder):
+    class Library(SqlDatabase):
+        tables = "CREATE TABLE books (title)"
+
+    nodes = free_addresses(1)
+    target = f"--data new --id 1 --address {format_address(nodes[1])}"
+    assert run(f"restore plain.db {target} --write").exit_code == 0
+    with (
+        pytest.raises(ConfigurationError, match="restore again with --objects"),
+        Node(1, nodes, machine=Library(), data_dir="new"),
+    ):
+        pass
 
 
 def test_advised_command_accepts_a_data_directory(folder):
