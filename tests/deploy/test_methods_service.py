@@ -10,9 +10,10 @@ import sqlite3
 from contextlib import closing
 
 import pytest
+import yaml
 
 from support.ports import free_addresses
-from tests.deploy.page import NEXT_PAGE, PAGE
+from tests.deploy.page import DEPLOY, NEXT_PAGE, PAGE
 from tests.deploy.running_hosts import RunningHosts
 from tests.machinery.hosts import IDS
 from tests.machinery.pages import block, guide
@@ -21,14 +22,16 @@ from totora.types import format_address
 pytestmark = pytest.mark.slow
 
 BACKUP, RECOVERY = guide("backup"), guide("recovery")
+RESTORE_MIGRATIONS = BACKUP.partition('sh -c "$MIGRATE"')[2].partition("\n4. ")[0]
 STORE = block(guide("sqlite"), "python", "class Library").partition("\nwith service.testing")[0]
 WEB = "from fastapi import FastAPI\nimport store\napp = FastAPI()\n" + re.sub(
     r" +assert .*\n", "", block(PAGE, "py", '@app.get("/healthz")')
 )
 MANAGE = "from store import library\nlibrary.add.using(timeout_s=60).wait('Invoice')\n"
 CRON_TABLE = block(NEXT_PAGE, "sql", "cron_runs").strip()
+MIGRATION = f"{CRON_TABLE}; CREATE TABLE alembic_version (version_num)"
 RELEASE = {
-    "store.py": STORE.replace("    tables =", f"    migrations = {{2: {CRON_TABLE!r}}}\n    tables ="),
+    "store.py": STORE.replace("    tables =", f"    migrations = {{2: {MIGRATION!r}}}\n    tables ="),
     "web.py": WEB,
     "manage.py": MANAGE,
     "invoices.sh": block(NEXT_PAGE, "sh", "cron_runs"),
@@ -69,7 +72,7 @@ class Site:
     def finish_restore(self):
         """Do the steps of a restore that follow the start of the first node."""
         self.hosts.run(". ./common.sh; wait_until_ready 1")
-        self.on(1, block(BACKUP, "sh", "MIGRATE"))
+        self.on(1, block(BACKUP, "sh", "MIGRATE") + inline(RESTORE_MIGRATIONS, "finalize"))
         for id in 2, 3:
             self.on(id, block(BACKUP, "sh", "members add").replace("2 10.0.0.2", f"{id} 10.0.0.{id}"))
         self.hosts.run(". ./common.sh; wait_until_ready $IDS")
@@ -88,8 +91,9 @@ def site(tmp_path_factory):
         hosts.upload(1, RELEASE | {"store.py": STORE})
         hosts.upload(2, RELEASE)
         assert "books: 1" in hosts.start_with(1, block(PAGE, "sh", "final.db").splitlines()[-1])
-        hosts.run(block(PAGE, "sh", "./deploy.sh").splitlines()[-1])
         site = Site(hosts)
+        site.on(1, "totora backup --timeout 60 before-migration.backup")
+        hosts.run(block(PAGE, "sh", "./deploy.sh").splitlines()[-1])
         site.on(1, "totora finalize --timeout 60")
         yield site
 
@@ -98,6 +102,20 @@ def test_service_is_called_on_a_host(site):
     assert "count(*)" in site.on(2, inline(PAGE, "SELECT count(*)").replace("events", "books"))
     site.on(2, inline(PAGE, "add Emma"))
     assert {"Persuasion", "Emma"} <= set(site.titles())
+
+
+def test_compose_file_migrates(site):
+    command = yaml.safe_load((DEPLOY / "compose-site.yaml").read_text())["services"]["migrate"]["command"]
+    # Compose turns each `$$` into `$`.
+    migrate = shlex.join(command).replace("$$", "$")
+    assert "migrated" in site.on(1, f"as-service env MIGRATE='echo migrated' {migrate}")
+
+
+def test_deploy_sees_the_migrations_of_alembic(site):
+    """Otherwise each deploy would take a snapshot, which shortens the history."""
+    sql = "sql --timeout 60 --objects store:service --write"
+    site.hosts.totora(f"{sql} 'INSERT INTO alembic_version VALUES (1)'")
+    assert site.hosts.run(". ./common.sh; applied_migrations").strip()
 
 
 def test_cron_job_runs_on_one_host(site):
@@ -175,3 +193,12 @@ def test_database_is_restored_without_its_log(site):
     site.on(1, f"{check} --write\nsystemctl enable --now web")
     site.finish_restore()
     assert site.titles() == expected
+
+
+def test_backup_from_before_a_migration_gets_that_migration(site):
+    for id in IDS:
+        site.on(id, block(BACKUP, "sh", "before-restore"))
+    site.on(1, block(BACKUP, "sh", "totora restore monday").replace("monday", "before-migration"))
+    site.finish_restore()
+    assert site.titles() == ["Persuasion"]
+    site.hosts.totora("sql --timeout 60 --objects store:service 'SELECT day FROM cron_runs'")
