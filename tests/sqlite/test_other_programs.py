@@ -16,6 +16,7 @@ from support.waiting import HANG_S, eventually, eventually_in_thread
 from tests.machinery import probe
 from tests.sqlite.connections.play import append, appending, numbers, play
 from tests.sqlite.machines import UP_TO, Anything, add, names, run_all
+from tests.state.stored.ledgers import make_backup
 from totora import Client, LocalFailure, Node, Settings, SqliteMachine, command, query
 from totora.cli.commands.offline import verify
 from totora.facade.client import check_file_of
@@ -125,6 +126,21 @@ def test_crash_after_a_finding_does_not_forget_it(start, tmp_path):
     shutil.copytree(tmp_path / "a", tmp_path / "crashed")
     assert start(name="crashed").applied_index() == 0
     assert execute(tmp_path / "crashed/former/state.sqlite", "SELECT name FROM items") == [("edited",)]
+
+
+@pytest.mark.slow
+def test_file_that_is_set_aside_replaces_all_files_of_an_earlier_one(start, tmp_path):
+    """SQLite would take the other files of the earlier database for those of the later one."""
+    kept = tmp_path / "a/former/state.sqlite"
+    for name in "first", "second":
+        machine = start()
+        run_all(machine, add(name))
+        execute(tmp_path / "a/state.sqlite", "UPDATE items SET id = 7")
+        machine.close()
+    kept.with_name("state.sqlite-shm").touch()
+    assert start().applied_index() == 0
+    assert not kept.with_name("state.sqlite-shm").exists()
+    assert execute(kept, "SELECT * FROM items") == [(7, "second")]
 
 
 def test_full_disk_does_not_prevent_the_mark(start, tmp_path, monkeypatch):
@@ -317,7 +333,7 @@ def run(machine, scenario, size=3):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("past", ["log", "snapshot", "restart"])
+@pytest.mark.parametrize("past", ["log", "snapshot", "checkpoint", "restart"])
 @pytest.mark.parametrize("hosts", ["leader", "all", "single"])
 @pytest.mark.parametrize("machine", [Applied, Recorded])
 def test_running_node_builds_its_file_again(machine, hosts, past):
@@ -326,6 +342,11 @@ def test_running_node_builds_its_file_again(machine, hosts, past):
         await write(await world.elected(), "a")
         for host in world.hosts.values() if past == "snapshot" else ():
             await host.running.snapshot()
+        if past == "checkpoint":
+            await make_backup(world)
+            assert any(
+                name.endswith(".checkpoint") for host in world.hosts.values() for name in host.disk.names
+            )
         await write(await world.elected(), "b")
         await world.sleep(1)
         if past == "restart":
@@ -341,6 +362,37 @@ def test_running_node_builds_its_file_again(machine, hosts, past):
         assert execute(leader.machine.file.parent / "former/state.sqlite", "SELECT * FROM items") == []
 
     run(machine, scenario, size=1 if hosts == "single" else 3)
+
+
+@pytest.mark.slow
+def test_rebuild_uses_no_snapshot_from_before_a_repair():
+    async def scenario(world):
+        await world.start_all()
+        leader = await world.elected()
+        host = next(each for each in world.hosts.values() if each is not leader)
+        host.machine.is_wrong = True
+        await write(leader, "a")
+        await world.sleep(0.5)
+        await host.running.snapshot()
+        host.machine.is_wrong = False
+        assert f"node {host.id} differs" in await compare(world)
+        # Without this, the node would replace its wrong snapshot at once.
+        probe.engine(host.running).snapshot_lost = ignore
+        await host.running.repair()
+
+        execute(host.machine.file, "DELETE FROM items")
+        await write(leader, "b")
+        await require_sound(world, 2)
+        assert set_aside(world) == [host.id]
+        assert execute(host.machine.file, "SELECT min(rowid), name FROM items") == [(1, "a")]
+
+    class Faulty(Applied):
+        is_wrong = False
+
+        def apply(self, name: str) -> int:
+            return super().apply("wrong" if self.is_wrong else name)
+
+    run(Faulty, scenario)
 
 
 @pytest.mark.slow

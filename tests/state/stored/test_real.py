@@ -125,6 +125,17 @@ def test_machine_that_cannot_work_is_refused(methods, error):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("index", [None, "2", b"2", 2.0, True, -1, (2,)], ids=repr)
+def test_stored_index_that_is_no_index_repeats_no_command(index, tmp_path):
+    use(Ledger(), tmp_path, lambda node: node.apply("a"))
+    machine = type("Ledger", (Ledger,), {"applied_index": lambda self: index})()
+    with pytest.raises(ConfigurationError, match="must return the index of a command or 0"):
+        use(machine, tmp_path, lambda node: node.query(None))
+    assert "a" not in machine.calls
+    assert use(Ledger(), tmp_path, lambda node: node.query(None)) == ["a"]
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("attribute", [7, lambda self: 7])
 def test_machine_in_memory_may_have_the_name_applied_index(attribute, tmp_path):
     class Counter:

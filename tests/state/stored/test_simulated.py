@@ -6,7 +6,7 @@ import asyncio
 import errno
 import random
 import sqlite3
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 
 import pytest
@@ -440,6 +440,26 @@ def test_failure_of_the_storage_stops_the_node_and_is_no_result(error, base):
         assert host.machine.calls == ["begin", "fail", "close"]
         world.machine = base
         assert await (await host.start()).query(None) == ["fail"]
+
+
+@pytest.mark.slow
+def test_transaction_that_suppresses_a_failure_of_the_storage_acknowledges_nothing():
+    class Suppressing(FullLedger):
+        @contextmanager
+        def transaction(self):
+            with suppress(Exception), self.writing():
+                yield
+
+    @play(failing(sqlite3.OperationalError("disk I/O error"), Suppressing))
+    async def _(world, client):
+        host = world.hosts[1]
+        host.fail_next("expected")
+        # The first command succeeds, but the rollback removes its row too.
+        outcomes = await asyncio.gather(*map(host.running.apply, ("a", "fail")), return_exceptions=True)
+        assert [type(each) for each in outcomes] == [OutcomeUnknown, OutcomeUnknown]
+        assert "has suppressed a failure" in str(await host.running.stopped())
+        world.machine = FullLedger
+        assert await (await host.start()).query(None) == ["a", "fail"]
 
 
 @pytest.mark.slow
