@@ -7,13 +7,15 @@ import sys
 from pathlib import Path
 from typing import Any, Final
 
-BOUNDS_PERCENT: Final = {"core": 100.0, "session": 95.0, "storage": 95.0}
+BOUNDS_PERCENT: Final = {"core": 100.0, "session": 95.0, "storage": 95.0, "sqlite": 96.0, "state": 92.0}
 _BACKUP_MODULES: Final = "backup", "backup_format", "frozen", "rescue", "restoring"
 """These modules of `offline` read and write the formats of the storage, so they share its bound."""
 PATHS: Final = {
     "core": ("src/totora/raft/core/",),
     "session": ("src/totora/raft/session/",),
     "storage": ("src/totora/raft/storage/", *(f"src/totora/offline/{name}.py" for name in _BACKUP_MODULES)),
+    "sqlite": ("src/totora/sqlite/",),
+    "state": ("src/totora/state/",),
 }
 
 
