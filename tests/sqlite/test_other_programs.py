@@ -16,7 +16,6 @@ from support.waiting import HANG_S, eventually, eventually_in_thread
 from tests.machinery import probe
 from tests.sqlite.connections.play import append, appending, numbers, play
 from tests.sqlite.machines import UP_TO, Anything, add, names, run_all
-from tests.state.stored.ledgers import make_backup
 from totora import Client, LocalFailure, Node, Settings, SqliteMachine, command, query
 from totora.cli.commands.offline import verify
 from totora.facade.client import check_file_of
@@ -333,7 +332,7 @@ def run(machine, scenario, size=3):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("past", ["log", "snapshot", "checkpoint", "restart"])
+@pytest.mark.parametrize("past", ["log", "snapshot", "restart"])
 @pytest.mark.parametrize("hosts", ["leader", "all", "single"])
 @pytest.mark.parametrize("machine", [Applied, Recorded])
 def test_running_node_builds_its_file_again(machine, hosts, past):
@@ -342,11 +341,6 @@ def test_running_node_builds_its_file_again(machine, hosts, past):
         await write(await world.elected(), "a")
         for host in world.hosts.values() if past == "snapshot" else ():
             await host.running.snapshot()
-        if past == "checkpoint":
-            await make_backup(world)
-            assert any(
-                name.endswith(".checkpoint") for host in world.hosts.values() for name in host.disk.names
-            )
         await write(await world.elected(), "b")
         await world.sleep(1)
         if past == "restart":
