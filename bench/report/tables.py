@@ -101,7 +101,8 @@ def libraries(results: Results) -> str:
     case = results["compare"]
     parts = _library_tables(case.with_lines([line for line in case.lines if line.get("load") not in READS]))
     if sent := case.samples("per_s", system="channels", load=BUSY):
-        parts.insert(1, f"With 1,024 in flight, the rate of totora's channels is {sent}.")
+        rate = str(sent) if sent.varies else f"is {sent}"
+        parts.insert(1, f"With 1,024 in flight, the rate of totora's channels {rate}.")
     return "\n\n".join(parts)
 
 
