@@ -79,7 +79,7 @@ class Samples(tuple[float, ...]):  # noqa: SLOT001  A tuple cannot have a slot f
 class Case(msgspec.Struct):
     """The output of one benchmark. lines: the JSON objects that it printed.
 
-    commit, hardware: what it measured, and where; empty: those of the whole run.
+    commit: what it measured; empty: that of the whole run.
     spread_max: a figure whose rounds differ by more than this factor has no median on the pages; 0: each has one.
     """
 
@@ -89,7 +89,6 @@ class Case(msgspec.Struct):
     lines: list[dict[str, Any]] = msgspec.field(default_factory=list)
     commit: str = ""
     spread_max: float = 0.0
-    hardware: str = ""
 
     def with_lines(self, lines: list[dict[str, Any]]) -> Case:
         return msgspec.structs.replace(self, lines=lines)

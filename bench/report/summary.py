@@ -139,12 +139,6 @@ def _items(*sentences: str) -> str:
     return "\n".join(paragraph(f"* {sentence}", indent="  ") for sentence in sentences)
 
 
-def _hardware_note(results: Results) -> list[str]:
-    """Return a paragraph that warns of figures from several hosts, or none if one host has measured all."""
-    is_mixed = any(case.hardware for case in results.cases.values())
-    return ["These figures come from different machines."] if is_mixed else []
-
-
 def opening(results: Results) -> str:
     """The chart, and a sentence for each main figure."""
     log, failover, sqlite, shop = main_figures(results)
@@ -161,7 +155,7 @@ def opening(results: Results) -> str:
     )
     image = "![A bar chart of the comparisons in the following list](performance.svg)"
     warning = [with_trial_warning(results, "")] if results.is_trial else []
-    return "\n\n".join([image, *warning, items, *_hardware_note(results)])
+    return "\n\n".join([image, *warning, items])
 
 
 def _about(samples: Samples, subject: str, text: str) -> str:
@@ -199,4 +193,4 @@ def headline(results: Results) -> str:
     method = (
         "`make bench` [measures](docs/performance.md) three nodes that share a machine and sync every write:"
     )
-    return "\n\n".join([with_trial_warning(results, method), items, *_hardware_note(results)])
+    return "\n\n".join([with_trial_warning(results, method), items])

@@ -75,7 +75,7 @@ def _comparison(case: Case, *others: str) -> str:
 
 def machine(results: Results) -> str:
     later = "".join(
-        f" `bench.{name}` measured commit {case.commit}{case.hardware and f' on {case.hardware}'}."
+        f" `bench.{name}` measured commit {case.commit}."
         for name, case in results.cases.items()
         if case.commit
     )

@@ -116,14 +116,6 @@ def test_make_bench_measures_every_figure_of_the_readme():
     assert "not measured" not in " ".join(headline(results).split())
 
 
-@pytest.mark.parametrize("block", [headline, opening])
-@pytest.mark.parametrize("hardware", ["", "a faster machine"])
-def test_figures_of_different_machines_say_so(block, hardware):
-    results = with_systems(totora=1)
-    results["compare"].hardware = hardware
-    assert ("different machines" in " ".join(block(results).split())) == bool(hardware)
-
-
 @pytest.fixture
 def repeat_failover(tmp_path, monkeypatch):
     """Return a function that runs `--only failover` on some hardware, after a whole run on "a slow machine"."""
