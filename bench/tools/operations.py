@@ -87,7 +87,11 @@ class _State:
         self._costs = defaultdict[tuple[str, int], list[Cost]](list)
         self._objects = Objects(workload.objects)
         self.node = Node(
-            1, free_addresses(1), objects=self._objects, settings=Settings(request_timeout_s=600)
+            1,
+            free_addresses(1),
+            objects=self._objects,
+            settings=Settings(request_timeout_s=600),
+            data_dir=":memory:",
         )
 
     async def fill(self) -> None:

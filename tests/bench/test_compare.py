@@ -96,7 +96,7 @@ def test_reads_run_at_a_node_that_keeps_the_named_role(monkeypatch):
 
 def test_wrong_value_ends_the_load_of_totora():
     async def scenario():
-        async with Node(1, free_addresses(1), machine=with_keys(0), data_dir=None) as node:
+        async with Node(1, free_addresses(1), machine=with_keys(0), data_dir=":memory:") as node:
             with pytest.raises(RuntimeError, match="wrong value None"):
                 await get_random(node, KEYS)()
 

@@ -52,7 +52,7 @@ def test_missing_round_leaves_the_rates_but_no_ratio():
 @pytest.mark.parametrize("via", [ASYNC_FOR.via, FOR.via])
 def test_reading_back_counts_the_entries_of_whole_passes(via):
     async def scenario():
-        async with Node(1, free_addresses(1), entry_type=bytes, data_dir=None) as node:
+        async with Node(1, free_addresses(1), entry_type=bytes, data_dir=":memory:") as node:
             await node.append([b"x"] * 7)
             return await load(node, {"via": via, "seconds": 0})
 

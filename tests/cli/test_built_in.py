@@ -105,7 +105,9 @@ def test_served_objects_need_no_option():
 def test_silent_node_does_not_delay_the_recognition():
     with (
         socket.create_server(("127.0.0.1", 0)) as silent,
-        Node(2, nodes := {2: free_addresses(1)[1]}, machine=SqlDatabase(), settings=QUICK),
+        Node(
+            2, nodes := {2: free_addresses(1)[1]}, machine=SqlDatabase(), settings=QUICK, data_dir=":memory:"
+        ),
     ):
         listed = "1={}:{},2={}:{}".format(*silent.getsockname(), *nodes[2])
         assert SQL in totora("timers", "--nodes", listed, "--timeout", "86400").output

@@ -36,7 +36,10 @@ def running(machines):
 
     async def serve():
         async with AsyncExitStack() as stack:
-            nodes = [Node(id, addresses, machine=machines[id], settings=QUICK) for id in addresses]
+            nodes = [
+                Node(id, addresses, machine=machines[id], settings=QUICK, data_dir=":memory:")
+                for id in addresses
+            ]
             for node in nodes:
                 await stack.enter_async_context(node)
             for node in nodes:

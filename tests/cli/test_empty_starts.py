@@ -8,12 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from support.ports import free_addresses
-from tests.machinery.nodes import QUICK
 from tests.sqlite.existing import SIMPLE, execute, totora
-from totora import Node
 from totora.cli.commands import run
-from totora.sqlite import SqlDatabase
 
 SERVICE = "totora.sqlite.default:service"
 
@@ -46,33 +42,15 @@ def test_empty_path_is_not_the_current_directory(words):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("options", "own"), [(("--dev", "--data", "data"), "data/dev"), (("--data", "data/inner"), "data/inner")]
-)
-def test_restored_node_is_not_ignored(options, own):
+def test_dev_does_not_ignore_a_restored_node():
     assert restore("app.db", "data").exit_code == 0
     before = os.listdir("data")
-    refused = totora("run", SERVICE, *options)
+    refused = totora("run", SERVICE, "--dev", "--data", "data")
     assert (refused.exit_code, os.listdir("data")) == (1, before)
-    assert refused.stderr.endswith(f"away, and restore with --data {own}\n")
+    assert refused.stderr.endswith("away, and restore with --data data/dev\n")
     os.rename("data", "former")
-    assert restore("app.db", own).exit_code == 0
-    run._require_no_node_above(Path(own))
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("has_run", [False, True])
-def test_layout_that_has_worked_before_only_gets_a_warning(has_run, capsys):
-    assert restore("app.db", "data").exit_code == 0
-    run._require_no_node_above(Path("data/."))
-    assert not capsys.readouterr().err
-    if has_run:
-        with Node(1, free_addresses(1), machine=SqlDatabase(), data_dir="data", settings=QUICK):
-            pass
-    else:
-        assert restore("app.db", "data/dev").exit_code == 0
-    run._require_no_node_above(Path("data/dev"))
-    assert "warning: this node uses data/dev, and not the data" in capsys.readouterr().err
+    assert restore("app.db", "data/dev").exit_code == 0
+    assert run._dev_directory(Path("data")) == "data/dev"
 
 
 def test_file_that_was_copied_without_its_wal_is_refused():

@@ -135,7 +135,9 @@ def test_cluster_with_other_entry_type_is_refused() -> None:
     node_list = f"1={host}:{port}"
 
     async def scenario() -> tuple[Ended, Ended, Ended]:
-        async with Node(1, nodes, entry_type=bytes, settings=Settings(**TIMEOUTS)) as node:
+        async with Node(
+            1, nodes, entry_type=bytes, settings=Settings(**TIMEOUTS), data_dir=":memory:"
+        ) as node:
             await node.propose(b"\xff")
             append, log, status = await asyncio.gather(
                 asyncio.to_thread(totora, "append", "--nodes", node_list, stdin="text"),

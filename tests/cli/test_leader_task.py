@@ -116,7 +116,7 @@ def second_run(prepare, check):
 def running(task):
     runner = LeaderTask(task, connect=lambda node: None)
     try:
-        with Node(1, "1=127.0.0.1:1", bind=("127.0.0.1", 0), entry_type=str) as node:
+        with Node(1, "1=127.0.0.1:1", bind=("127.0.0.1", 0), entry_type=str, data_dir=":memory:") as node:
             runner.start(node)
             yield
     finally:

@@ -170,7 +170,9 @@ def test_node_shuts_down_cleanly(
 
 def test_node_tolerates_unread_output(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, 1)
-    with started("node", "--id", "1", "--nodes", cluster.node_list, "--json") as process:
+    with started(
+        "node", "--id", "1", "--nodes", cluster.node_list, "--data", ":memory:", "--json"
+    ) as process:
         assert process.stdout is not None
         assert b"started" in process.stdout.readline()
         process.stdout.close()

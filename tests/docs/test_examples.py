@@ -125,7 +125,9 @@ def test_example_of_an_object_runs(code: str) -> None:
         prices, locks, mails = totora.objects.Dict(float, "prices"), Locks(), Queue(str, "mails")
         seen, barriers, visits = Set(str, "seen"), Barriers(), Counter("visits")
         notes = totora.objects.Dict(str, "notes")
-        async with Node(1, {1: own}, objects=[notes, prices, locks, mails, seen, barriers, visits]):
+        async with Node(
+            1, {1: own}, objects=[notes, prices, locks, mails, seen, barriers, visits], data_dir=":memory:"
+        ):
             await mails.put("to ann")
             names = {name: getattr(totora.objects, name) for name in totora.objects.__all__}
             names |= {"Node": Node, "nodes": {1: other}, "expect": expect, "asyncio": asyncio, "notes": notes}

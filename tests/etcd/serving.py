@@ -56,7 +56,7 @@ async def serving(
                 id,
                 nodes,
                 objects=[kv := Etcd(**options)],
-                data_dir=data_dir and data_dir / str(id),
+                data_dir=data_dir / str(id) if data_dir else ":memory:",
                 settings=Settings(**timeouts),
             )
             await stack.enter_async_context(node)

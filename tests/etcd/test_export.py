@@ -113,7 +113,10 @@ def test_warnings_name_what_etcd_cannot_use(caplog, monkeypatch):
 
     async def scenario():
         objects = [batteries := Batteries(), kv := Etcd()]
-        async with Node(1, free_addresses(1), objects=objects) as node, kv.listen("127.0.0.1:0") as address:
+        async with (
+            Node(1, free_addresses(1), objects=objects, data_dir=":memory:") as node,
+            kv.listen("127.0.0.1:0") as address,
+        ):
             await kv.grant(100)
             await between_commands(node, lambda whole: whole.skip_numbers(1_000))  # As after a restore.
             await saved(address)

@@ -49,7 +49,9 @@ def test_certificate_must_be_that_of_a_peer(node_host, hosts, flags, refusal, us
         return peer_contexts(Flags(dict(zip(names, files, strict=True)) | flags))
 
     async def ask():
-        async with Node(1, {1: address}, entry_type=str, tls=contexts("node", [node_host], flags)):
+        async with Node(
+            1, {1: address}, entry_type=str, tls=contexts("node", [node_host], flags), data_dir=":memory:"
+        ):
             return await status_of(real_ports(None, contexts("caller", hosts, {})), address, HANG_S)
 
     with asyncio.Runner(loop_factory=lambda: new_event_loop(use_uvloop=use_uvloop)) as runner:

@@ -38,8 +38,8 @@ def test_added_voter_is_promoted_after_a_restart(tmp_path):
             await member.node.snapshot()
         async with (
             serving(nodes={1: nodes[1]}, data_dir=tmp_path, long_timeouts=True) as [member],
-            Node(2, nodes, objects=[Etcd()], join=True, settings=Settings(**TIMEOUTS)),
-            Node(3, nodes, objects=[Etcd()], join=True, settings=Settings(**TIMEOUTS)),
+            Node(2, nodes, objects=[Etcd()], join=True, settings=Settings(**TIMEOUTS), data_dir=":memory:"),
+            Node(3, nodes, objects=[Etcd()], join=True, settings=Settings(**TIMEOUTS), data_dir=":memory:"),
         ):
             await eventually("the promotion", lambda: not member.kv.machine.members[-3].name)
             assert roles(member.node) == ["voter", "learner", "voter"]
@@ -58,7 +58,7 @@ def test_added_voter_that_is_demoted_stays_a_learner(monkeypatch):
         monkeypatch.setattr(Members, "_try_to_promote", lambda *_: asyncio.sleep(0))
         async with (
             serving(nodes={1: nodes[1]}, long_timeouts=True) as [member],
-            Node(2, nodes, objects=[Etcd()], join=True, settings=Settings(**TIMEOUTS)),
+            Node(2, nodes, objects=[Etcd()], join=True, settings=Settings(**TIMEOUTS), data_dir=":memory:"),
         ):
             await change(member, "add", nodes[2])
             await member.node.members.promote(2)
@@ -88,7 +88,7 @@ def test_interrupted_addition_is_atomic(takes_effect, monkeypatch):
             monkeypatch.setattr(type(members), "change", interrupted)
             assert "timed out" in await change(member, "add", nodes[2])
             if takes_effect:
-                async with Node(2, nodes, objects=[Etcd()], join=True):
+                async with Node(2, nodes, objects=[Etcd()], join=True, data_dir=":memory:"):
                     await eventually("the promotion", lambda: roles(member.node) == ["voter"] * 2)
             else:
                 await members.add(2, nodes[3], voter=False)
@@ -153,7 +153,7 @@ def test_advertised_addresses(host, advertise, expected, monkeypatch):
 
     async def scenario():
         bind = free_addresses(1)[1]
-        node = Node(1, {1: ("localhost", bind[1])}, bind=bind, objects=[kv := Etcd()])
+        node = Node(1, {1: ("localhost", bind[1])}, bind=bind, objects=[kv := Etcd()], data_dir=":memory:")
         async with node, kv.listen((host, 0), advertise=advertise) as address:
             await eventually("the announcement", lambda: kv.machine.members)
             [listed] = (await ask(address, "/v3/cluster/member/list"))[1]["members"]

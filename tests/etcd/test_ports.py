@@ -65,7 +65,7 @@ def test_own_port_refuses_restricted_users(authority):
     async def scenario():
         nodes, app = free_addresses(1), named(authority, "app")
         async with (
-            Node(1, nodes, objects=[kv := Etcd(), Counter()], tls=authority.of_node(1)),
+            Node(1, nodes, objects=[kv := Etcd(), Counter()], tls=authority.of_node(1), data_dir=":memory:"),
             Client(nodes, objects=[Etcd(), counter := Counter()], tls=app),
         ):
             await counter.add(1)
@@ -86,9 +86,17 @@ def test_own_port_decides_after_catching_up(authority, name):
 
     async def scenario():
         nodes = free_addresses(2)
-        first = Node(1, {1: nodes[1]}, objects=[kv := Etcd(), Counter()], tls=authority.of_node(1))
+        first = Node(
+            1, {1: nodes[1]}, objects=[kv := Etcd(), Counter()], tls=authority.of_node(1), data_dir=":memory:"
+        )
         second = Node(
-            2, nodes, objects=[Etcd(), Counter()], tls=authority.of_node(2), join=True, settings=LONG
+            2,
+            nodes,
+            objects=[Etcd(), Counter()],
+            tls=authority.of_node(2),
+            join=True,
+            settings=LONG,
+            data_dir=":memory:",
         )
         tls = named(authority, name)
         async with first, second:
@@ -109,7 +117,9 @@ def test_own_port_decides_after_catching_up(authority, name):
 def test_quarantined_node_accepts_repair_requests(authority, name, answer):
     async def scenario():
         nodes = free_addresses(1)
-        async with Node(1, nodes, objects=[kv := Etcd()], tls=authority.of_node(1)) as node:
+        async with Node(
+            1, nodes, objects=[kv := Etcd()], tls=authority.of_node(1), data_dir=":memory:"
+        ) as node:
             await enable_users(kv)
             probe.applier(node).gate.restrict(refusal="it is quarantined", is_held=False)
             with pytest.raises(RaftError, match=answer):
@@ -132,7 +142,7 @@ def test_client_certificates_are_optional(authority, has_authority):
     async def scenario():
         tls = tls_server_context(*authority.files("127.0.0.1"), authority.file if has_authority else None)
         async with (
-            Node(1, free_addresses(1), objects=[kv := Etcd()]),
+            Node(1, free_addresses(1), objects=[kv := Etcd()], data_dir=":memory:"),
             kv.listen("127.0.0.1:0", tls=tls) as address,
         ):
             assert await is_answered(address, named(authority, "app"))
@@ -147,7 +157,9 @@ def test_shared_authority_is_reported(authority, tmp_path, caplog):
 
     async def scenario():
         files = authority.files("127.0.0.1")
-        async with Node(1, free_addresses(1), objects=[kv := Etcd()], tls=authority.of_node(1)):
+        async with Node(
+            1, free_addresses(1), objects=[kv := Etcd()], tls=authority.of_node(1), data_dir=":memory:"
+        ):
             await enable_users(kv)
             for trusted in None, Authority(tmp_path / "other").file, authority.file:
                 async with kv.listen("127.0.0.1:0", tls=tls_server_context(*files, trusted)):

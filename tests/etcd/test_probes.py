@@ -45,7 +45,12 @@ def test_probes_in_each_phase():
         async with serving() as [first]:
             own = free_addresses(1)[1]
             node = Node(
-                2, {2: own}, objects=[kv := Etcd()], join=True, settings=Settings(request_timeout_s=0.2)
+                2,
+                {2: own},
+                objects=[kv := Etcd()],
+                join=True,
+                settings=Settings(request_timeout_s=0.2),
+                data_dir=":memory:",
             )
             async with (
                 node,

@@ -27,7 +27,7 @@ class Failing:
 def test_embedded_node_logs_the_traceback_of_its_failure(caplog):
     async def scenario():
         async with Node(
-            1, free_addresses(1), machine=Failing(), settings=QUICK, cancel_on_stop=False
+            1, free_addresses(1), machine=Failing(), settings=QUICK, cancel_on_stop=False, data_dir=":memory:"
         ) as node:
             await asyncio.gather(node.apply(1, timeout_s=HANG_S), node.stopped(), return_exceptions=True)
 
@@ -65,7 +65,7 @@ def test_simulated_node_shows_the_class_and_the_traceback_of_its_failure():
 def test_node_and_client_show_their_addresses_and_their_state():
     addresses = free_addresses(1)
     address = "{}:{}".format(*addresses[1])
-    node, client = Node(1, addresses, entry_type=str, settings=QUICK), Client(addresses)
+    node, client = Node(1, addresses, entry_type=str, settings=QUICK, data_dir=":memory:"), Client(addresses)
 
     def expect(state):
         assert repr(node) == f"<Node 1 at {address}, {state}>"
@@ -83,7 +83,9 @@ def test_repr_works_in_the_traceback_of_a_constructor(kind):
 
 
 def test_channels_show_their_node_and_its_state():
-    requests, responses = RaftNode.start(1, free_addresses(1), entry_type=str, settings=QUICK)
+    requests, responses = RaftNode.start(
+        1, free_addresses(1), entry_type=str, settings=QUICK, data_dir=":memory:"
+    )
     with requests:
         assert repr((requests, responses)) == "(<Requests of node 1, open>, <Responses of node 1, open>)"
     assert not list(responses)
@@ -153,7 +155,7 @@ def test_refused_union_of_records_names_its_remedy(union, place):
             def query(self, _: question) -> int: ...
 
         with warnings.catch_warnings(action="error"):
-            Node(1, "1=127.0.0.1:1", machine=Machine())
+            Node(1, "1=127.0.0.1:1", machine=Machine(), data_dir=":memory:")
 
     with pytest.raises((ConfigurationError, RuntimeWarning), match=r"msgspec\.Struct, tag=True"):
         create(union)

@@ -31,7 +31,7 @@ def test_help_has_an_example_that_runs(tmp_path, monkeypatch, capsys):
 def test_thread_iterates_over_the_log_with_for():
     nodes = free_addresses(1)
     with (
-        Node(1, nodes, entry_type=str, settings=QUICK) as node,
+        Node(1, nodes, entry_type=str, settings=QUICK, data_dir=":memory:") as node,
         Client(nodes, entry_type=str, settings=QUICK) as client,
     ):
         node.wait(node.append, ["a", "b"])
@@ -51,7 +51,10 @@ def test_caller_learns_why_the_peers_refuse_its_node():
     nodes = free_addresses(2)
 
     async def scenario():
-        async with Node(1, nodes, entry_type=str) as node, Node(2, nodes, entry_type=int):
+        async with (
+            Node(1, nodes, entry_type=str, data_dir=":memory:") as node,
+            Node(2, nodes, entry_type=int, data_dir=":memory:"),
+        ):
             await eventually("it is refused", lambda: node.status().peers[0].refused)
             with pytest.raises(Unavailable, match=r"no quorum: .* was refused: .*another entry type"):
                 await node.propose("a", timeout_s=0.01)
@@ -65,7 +68,12 @@ def test_addresses_may_be_text():
 
     async def scenario():
         async with Node(
-            1, f"1=127.0.0.1:{own}", bind=f"127.0.0.1:{own}", entry_type=str, settings=QUICK
+            1,
+            f"1=127.0.0.1:{own}",
+            bind=f"127.0.0.1:{own}",
+            entry_type=str,
+            settings=QUICK,
+            data_dir=":memory:",
         ) as node:
             assert node.address == ("127.0.0.1", own)
             await node.members.add(2, second, voter=False)

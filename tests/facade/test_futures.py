@@ -85,7 +85,7 @@ def test_invalid_request_fails_its_future(kind: str) -> None:
 def test_future_fails_when_not_running(ask: Ask) -> None:
     async def scenario() -> None:
         nodes = {1: ("127.0.0.1", 1)}
-        for api in (Node(1, nodes, entry_type=bytes), Client(nodes, entry_type=bytes)):
+        for api in (Node(1, nodes, entry_type=bytes, data_dir=":memory:"), Client(nodes, entry_type=bytes)):
             asked = ask(api)
             with pytest.raises((NodeStopped, InvalidRequest, EntryTooLarge)):
                 await asked
@@ -99,7 +99,7 @@ def test_failed_requests_get_separate_exceptions() -> None:
     async def scenario() -> None:
         alone = {1: free_addresses(1)[1], 2: ("127.0.0.1", 1)}
         settings = replace(QUICK, request_timeout_s=0.1)
-        async with Node(1, alone, entry_type=bytes, settings=settings) as node:
+        async with Node(1, alone, entry_type=bytes, settings=settings, data_dir=":memory:") as node:
             asked: list[asyncio.Future[Any]] = [
                 node.propose(b"a"),
                 node.propose(b"b"),

@@ -17,7 +17,7 @@ NUMBERS = list(range(1_000))
 
 
 def new_node(entry_type=int):
-    return Node(1, free_addresses(1), entry_type=entry_type, settings=QUICK)
+    return Node(1, free_addresses(1), entry_type=entry_type, settings=QUICK, data_dir=":memory:")
 
 
 @pytest.fixture(autouse=True)

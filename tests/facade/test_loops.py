@@ -38,7 +38,10 @@ def test_request_on_another_event_loop_is_an_error_immediately() -> None:
                     await request()
         assert await counter.get() == await remote.get() == 2, "objects pass their calls on"
 
-    with Node(1, nodes, objects=[counter]) as node, Client(nodes, objects=[remote]) as client:
+    with (
+        Node(1, nodes, objects=[counter], data_dir=":memory:") as node,
+        Client(nodes, objects=[remote]) as client,
+    ):
         assert counter.add.wait(2) == 2
         run(ask(node, client))
         assert remote.add.wait(1) == 3
@@ -47,7 +50,7 @@ def test_request_on_another_event_loop_is_an_error_immediately() -> None:
 def test_trim_is_refused_in_a_thread_without_an_event_loop() -> None:
     """Otherwise, two threads would run the core at once."""
     settings = Settings(snapshot_bytes=1, keep_until_trimmed=True)
-    with Node(1, free_addresses(1), entry_type=str, settings=settings) as node:
+    with Node(1, free_addresses(1), entry_type=str, settings=settings, data_dir=":memory:") as node:
         with pytest.raises(ConfigurationError, match=r"no event loop runs in this thread: .*wait\("):
             node.trim(1)
         node.wait(node.trim, 1)
@@ -55,7 +58,7 @@ def test_trim_is_refused_in_a_thread_without_an_event_loop() -> None:
 
 def test_manually_started_node_accepts_thread_calls() -> None:
     async def scenario() -> None:
-        node = Node(1, free_addresses(1), entry_type=str)
+        node = Node(1, free_addresses(1), entry_type=str, data_dir=":memory:")
         await node.start()
         entry = await asyncio.to_thread(node.wait, node.propose, "from a thread")
         assert entry.value == "from a thread"
@@ -71,7 +74,7 @@ def test_stopped_event_loop_is_reported(monkeypatch: pytest.MonkeyPatch) -> None
     """
     monkeypatch.setattr(portal, "LOOP_START_S", 0.01)
     with asyncio.Runner() as of_fixture:
-        node = Node(1, free_addresses(1), entry_type=str)
+        node = Node(1, free_addresses(1), entry_type=str, data_dir=":memory:")
         of_fixture.run(node.start())
 
         async def propose() -> None:
@@ -87,7 +90,7 @@ def test_stopped_event_loop_is_reported(monkeypatch: pytest.MonkeyPatch) -> None
 @pytest.mark.slow
 def test_opening_a_client_twice_leaves_it_open() -> None:
     nodes, counter = free_addresses(1), Counter()
-    with Node(1, nodes, objects=[Counter()]), Client(nodes, objects=[counter]) as client:
+    with Node(1, nodes, objects=[Counter()], data_dir=":memory:"), Client(nodes, objects=[counter]) as client:
         with pytest.raises(ConfigurationError, match="starts once"), client:
             pass
         assert counter.add.wait(1) == 1
@@ -124,7 +127,7 @@ def test_requests_work_in_task_group() -> None:
 
     async def scenario() -> None:
         counter = Counter()
-        async with Node(1, free_addresses(1), objects=[counter]) as node:
+        async with Node(1, free_addresses(1), objects=[counter], data_dir=":memory:") as node:
             async with asyncio.TaskGroup() as tasks:
                 added = [tasks.create_task(counter.add.run(1)) for _ in range(3)]
                 read = tasks.create_task(node.run(node.read_index))
@@ -150,7 +153,9 @@ class Disk(RuntimeError):
 def test_stop_optionally_cancels_body(cancel_on_stop: bool) -> None:
     async def scenario() -> str:
         try:
-            async with Node(1, free_addresses(1), entry_type=str, cancel_on_stop=cancel_on_stop) as node:
+            async with Node(
+                1, free_addresses(1), entry_type=str, cancel_on_stop=cancel_on_stop, data_dir=":memory:"
+            ) as node:
                 probe.runtime(node).fail(Disk("broken"))
                 assert isinstance(await node.stopped(), Disk)
                 await asyncio.sleep(0)
@@ -163,7 +168,9 @@ def test_stop_optionally_cancels_body(cancel_on_stop: bool) -> None:
 
 def test_cancellation_during_stop_propagates() -> None:
     async def serve() -> None:
-        async with Node(1, free_addresses(1), entry_type=str, cancel_on_stop=True) as node:
+        async with Node(
+            1, free_addresses(1), entry_type=str, cancel_on_stop=True, data_dir=":memory:"
+        ) as node:
             probe.runtime(node).fail(Disk("broken"))
             await node.stopped()
             task = asyncio.current_task()

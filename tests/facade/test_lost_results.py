@@ -156,7 +156,7 @@ def test_classes_on_a_node_and_a_client(base, has_key):
     calls = [(name, case) for name in ("scalar", "copied") for case in (*RETURNED, *RAISED)]
     local, remote, lost = kind(), kind(), 0
     with (
-        Node(1, nodes, objects=[local], settings=settings),
+        Node(1, nodes, objects=[local], settings=settings, data_dir=":memory:"),
         Client(nodes, objects=[remote], settings=settings),
     ):
         for own in local, remote:

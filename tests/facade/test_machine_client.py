@@ -97,7 +97,7 @@ async def cluster(
     async with AsyncExitStack() as stack:
         started: dict[NodeId, StockNode] = {}
         for id in nodes:
-            data_dir = None if data is None else data / str(id)
+            data_dir = ":memory:" if data is None else data / str(id)
             node: StockNode = Node(id, nodes, machine=Stock(), data_dir=data_dir, settings=QUICK)
             started[id] = await stack.enter_async_context(node)
         yield started
@@ -240,6 +240,6 @@ def test_entry_type_is_the_annotation_of_apply() -> None:
             return query
 
     with pytest.raises(ConfigurationError, match="annotate"):
-        Node(1, free_addresses(1), machine=Silent())
+        Node(1, free_addresses(1), machine=Silent(), data_dir=":memory:")
     with pytest.raises(ConfigurationError, match="entry_type="):
-        Node(1, free_addresses(1))
+        Node(1, free_addresses(1), data_dir=":memory:")

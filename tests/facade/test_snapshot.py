@@ -121,11 +121,11 @@ def test_snapshot_failure_is_reported() -> None:
     nodes = free_addresses(1)
 
     async def scenario() -> None:
-        async with Node(1, nodes, entry_type=str) as node:
+        async with Node(1, nodes, entry_type=str, data_dir=":memory:") as node:
             with pytest.raises(SnapshotFailed, match=r"no state machine.*snapshot_bytes"):
                 await node.snapshot()
         async with (
-            Node(1, nodes, entry_type=str, machine=Plain()) as node,
+            Node(1, nodes, entry_type=str, machine=Plain(), data_dir=":memory:") as node,
             Client(nodes, entry_type=str) as client,
         ):
             with pytest.raises(SnapshotFailed, match=r"has no snapshot\(\) and restore\(\)"):

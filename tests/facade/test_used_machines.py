@@ -49,10 +49,10 @@ KINDS = pytest.mark.parametrize("kind", [Plain, Equal, WithSlots, Record])
 @pytest.mark.parametrize("id", [1, 2], ids=["restart", "peer"])
 def test_second_node_warns(kind, id):
     machine = kind()
-    Node(1, NODES, machine=machine)
+    Node(1, NODES, machine=machine, data_dir=":memory:")
     gc.collect(0)
     with pytest.warns(RuntimeWarning, match=f"another node already got this {kind.__name__}") as caught:
-        Node(id, NODES, machine=machine)
+        Node(id, NODES, machine=machine, data_dir=":memory:")
     assert [each.filename for each in caught] == [__file__]
 
 
@@ -62,7 +62,7 @@ def test_new_machines_give_no_warning_and_are_freed(kind):
     states = weakref.WeakSet()
     for _ in range(5):
         states.add(state := Plain())
-        Node(1, NODES, machine=kind(state))
+        Node(1, NODES, machine=kind(state), data_dir=":memory:")
     del state
     gc.collect()
     assert not states
@@ -71,8 +71,8 @@ def test_new_machines_give_no_warning_and_are_freed(kind):
 def test_refused_node_has_not_got_its_machine():
     machine = Plain()
     with pytest.raises(ConfigurationError):
-        Node(3, NODES, machine=machine)
-    Node(1, NODES, machine=machine)
+        Node(3, NODES, machine=machine, data_dir=":memory:")
+    Node(1, NODES, machine=machine, data_dir=":memory:")
 
 
 def test_machine_on_disk_may_be_used_again():
@@ -81,4 +81,4 @@ def test_machine_on_disk_may_be_used_again():
 
     machine = Stored()
     for _ in range(2):
-        Node(1, NODES, machine=machine)
+        Node(1, NODES, machine=machine, data_dir=":memory:")

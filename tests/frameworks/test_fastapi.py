@@ -89,7 +89,7 @@ def test_request_without_majority_has_no_effect(service, monkeypatch):
     nodes = free_addresses(2)
     monkeypatch.setenv("TOTORA_NODES", "1={}:{}".format(*nodes[1]))
     with (
-        Node(1, nodes, objects=[Bookings(), Queue(Mail, name="mails")]),
+        Node(1, nodes, objects=[Bookings(), Queue(Mail, name="mails")], data_dir=":memory:"),
         closing(service),
         web_client() as client,
     ):

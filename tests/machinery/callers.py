@@ -18,7 +18,7 @@ KINDS = pytest.mark.parametrize("kind", ["node", "client"])
 @asynccontextmanager
 async def open_api(kind: str) -> AsyncGenerator[LogApi[bytes]]:
     nodes = free_addresses(1)
-    async with Node(1, nodes, entry_type=bytes, settings=QUICK) as node:
+    async with Node(1, nodes, entry_type=bytes, settings=QUICK, data_dir=":memory:") as node:
         if kind == "node":
             yield node
         else:

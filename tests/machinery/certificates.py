@@ -65,7 +65,7 @@ async def with_tls(
     async with AsyncExitStack() as stack:
         started = {}
         for id, contexts in shown.items():
-            node = Node(id, nodes, entry_type=str, tls=contexts, settings=QUICK)
+            node = Node(id, nodes, entry_type=str, tls=contexts, settings=QUICK, data_dir=":memory:")
             started[id] = await stack.enter_async_context(node)
         yield started
 

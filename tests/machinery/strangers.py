@@ -195,7 +195,7 @@ async def node_alone(
     """
     nodes = free_addresses(1)
     settings = _LONG_TIMEOUTS if long_timeouts else _SETTINGS
-    async with Node(1, nodes, entry_type=str, settings=settings) as node:
+    async with Node(1, nodes, entry_type=str, settings=settings, data_dir=":memory:") as node:
         await eventually("it leads", lambda: node.status().role == "leader")
         host = Host(node)
         await host.append()

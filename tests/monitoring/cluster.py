@@ -22,7 +22,7 @@ async def cluster(
     members = []
     for id in nodes:
         objects = [counter := Counter()]
-        directory = data_dir and data_dir / str(id)
+        directory = data_dir / str(id) if data_dir else ":memory:"
         members.append((Node(id, nodes, objects=objects, data_dir=directory, settings=settings), counter))
     async with asyncio.TaskGroup() as tasks:
         for node, _ in members:

@@ -118,7 +118,7 @@ def test_node_warns_about_its_name(names, caplog):
     own, other = free_addresses(2).values()
 
     async def scenario():
-        async with Node(1, {1: ("localhost", own[1]), 2: other}, entry_type=str):
+        async with Node(1, {1: ("localhost", own[1]), 2: other}, entry_type=str, data_dir=":memory:"):
             await eventually("it warns", lambda: "listens on localhost, which is the loopback" in caplog.text)
 
     run(scenario())

@@ -170,7 +170,10 @@ def test_removed_node_is_alive_but_not_ready(leads: bool) -> None:
 def test_node_that_finds_no_leader_is_not_ready() -> None:
     async def scenario() -> None:
         nodes = free_addresses(3)
-        async with Node(1, nodes, entry_type=str) as node, Monitor(node).listen("127.0.0.1:0") as address:
+        async with (
+            Node(1, nodes, entry_type=str, data_dir=":memory:") as node,
+            Monitor(node).listen("127.0.0.1:0") as address,
+        ):
             response = await get(address, "/readyz")
             assert response.status == 503
             assert b"no leader has answered since the start" in response.data
@@ -231,7 +234,10 @@ def test_asgi_application() -> None:
 
 def test_collector_and_routes_work_in_every_phase(caplog, monkeypatch):
     monkeypatch.setattr("totora.monitoring.health.ASK_S", HANG_S)
-    node, registry = Node(1, free_addresses(1), entry_type=str), CollectorRegistry(auto_describe=True)
+    node, registry = (
+        Node(1, free_addresses(1), entry_type=str, data_dir=":memory:"),
+        CollectorRegistry(auto_describe=True),
+    )
     registry.register(monitor := Monitor(node))
 
     def observed():
@@ -274,6 +280,6 @@ def test_collector_repeats_a_read_that_a_change_interrupted():
             raise errors.pop()
         return ()
 
-    with Node(1, free_addresses(1), entry_type=str) as node:
+    with Node(1, free_addresses(1), entry_type=str, data_dir=":memory:") as node:
         node.metric_sources["changing"] = source
         assert "totora_term" in {family.name for family in Monitor(node).collect()}

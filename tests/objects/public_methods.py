@@ -86,7 +86,7 @@ def all_objects():
 async def running(caller):
     nodes, local, remote = free_addresses(1), all_objects(), all_objects()
     async with (
-        Node(1, nodes, objects=local.values(), settings=QUICK),
+        Node(1, nodes, objects=local.values(), settings=QUICK, data_dir=":memory:"),
         Client(nodes, objects=remote.values(), settings=QUICK),
     ):
         await local["Marker"].newer()

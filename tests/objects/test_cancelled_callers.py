@@ -27,7 +27,7 @@ def test_job_in_transit_is_given_back(take):
         taking.cancel()
         await asyncio.wait([taking])
 
-    with Node(1, free_addresses(1), objects=[jobs]) as node:
+    with Node(1, free_addresses(1), objects=[jobs], data_dir=":memory:") as node:
         jobs.put.using(timeout_s=HANG_S).wait("job")
         run(cancel())
         assert jobs.take.wait(timeout_s=HANG_S).deliveries == 1
@@ -53,7 +53,7 @@ def test_waiter_leaves_before_its_client_stops(monkeypatch, end):
             async with Client(nodes, objects=[remote]):
                 await cancel()
 
-    with Node(1, nodes, objects=[locks]):
+    with Node(1, nodes, objects=[locks], data_dir=":memory:"):
         with locks.lock("x", ttl_s=TTL_S):
             run(connect_and_cancel())
         assert locks.lock("x").holders.wait() == []
@@ -74,7 +74,7 @@ def test_cancelled_workers_release_before_their_client_stops(monkeypatch, depth)
                 await asyncio.Event().wait()
 
     async def scenario():
-        async with Node(1, nodes, objects=[locks]):
+        async with Node(1, nodes, objects=[locks], data_dir=":memory:"):
             async with Client(nodes, objects=[remote]):
                 worker = asyncio.create_task(work(depth, entered := asyncio.Event()))
                 await entered.wait()

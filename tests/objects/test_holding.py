@@ -24,7 +24,7 @@ def test_lock_passes_from_node_to_client() -> None:
         addresses = free_addresses(1)
         ours, theirs = Locks(), Locks()
         async with (
-            Node(1, addresses, objects=[ours], settings=QUICK),
+            Node(1, addresses, objects=[ours], settings=QUICK, data_dir=":memory:"),
             Client(addresses, objects=[theirs], settings=QUICK),
         ):
             held = await ours.lock("x").acquire()
@@ -46,7 +46,7 @@ def test_stop_releases_locks() -> None:
 
     async def scenario() -> None:
         locks = Locks()
-        node = Node(1, free_addresses(1), objects=[locks], settings=QUICK)
+        node = Node(1, free_addresses(1), objects=[locks], settings=QUICK, data_dir=":memory:")
         await node.start()
         entered = asyncio.Event()
 
@@ -69,7 +69,7 @@ def test_stop_releases_locks() -> None:
 def test_exit_with_held_lock_gives_no_warning(caplog) -> None:
     """The event loop ends while the lock is held, and there is no warning."""
     locks = Locks()
-    with Node(1, free_addresses(1), objects=[locks], settings=QUICK) as node:
+    with Node(1, free_addresses(1), objects=[locks], settings=QUICK, data_dir=":memory:") as node:
         assert node.wait(locks.lock("x").acquire).is_held
     gc.collect()
     assert events(caplog) == ["volatile"]
@@ -80,7 +80,7 @@ def test_lock_can_be_released_by_another_task() -> None:
 
     async def scenario() -> None:
         locks = Locks()
-        async with Node(1, free_addresses(1), objects=[locks], settings=QUICK):
+        async with Node(1, free_addresses(1), objects=[locks], settings=QUICK, data_dir=":memory:"):
             room, stack = locks.semaphore("reports", 2), AsyncExitStack()
             await asyncio.create_task(stack.enter_async_context(room))
             async with room as ours:
@@ -113,8 +113,10 @@ def test_step_that_times_out_does_not_end_an_iteration() -> None:
     async def scenario() -> None:
         flags, locks, jobs = Dict(str, "flags"), Locks(), Queue(str, "jobs")
         async with (
-            Node(1, free_addresses(1), objects=[flags, locks, jobs], settings=QUICK),
-            Node(1, free_addresses(1), entry_type=str, settings=QUICK) as log,  # It gets no renewals.
+            Node(1, free_addresses(1), objects=[flags, locks, jobs], settings=QUICK, data_dir=":memory:"),
+            Node(
+                1, free_addresses(1), entry_type=str, settings=QUICK, data_dir=":memory:"
+            ) as log,  # It gets no renewals.
         ):
             election = locks.election("office")
 

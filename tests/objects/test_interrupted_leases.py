@@ -172,7 +172,9 @@ def check_all_steps(way, loop, kind, injector_type):
             return await use(injector)
 
     settings = Settings(request_timeout_s=HANG_S)
-    node = Node(1, free_addresses(1), objects=[*objects, program.records], settings=settings)
+    node = Node(
+        1, free_addresses(1), objects=[*objects, program.records], settings=settings, data_dir=":memory:"
+    )
     with node, asyncio.Runner() if loop == "other" else nullcontext() as runner:
         other = program.locks.lock("other", ttl_s=TTL_S).acquire.wait()
         for number in count():

@@ -110,7 +110,13 @@ def test_lease_of_a_task(cluster, caplog):
 def test_lease_of_a_thread(caplog, monkeypatch):
     monkeypatch.setattr(holding, "_next_renewal_ns", lambda since_ns, _: since_ns + 20_000_000)
     locks, jobs = Locks(), Queue(str, ttl_s=TTL_S)
-    node = Node(1, free_addresses(1), objects=[locks, jobs], settings=Settings(request_timeout_s=HANG_S))
+    node = Node(
+        1,
+        free_addresses(1),
+        objects=[locks, jobs],
+        settings=Settings(request_timeout_s=HANG_S),
+        data_dir=":memory:",
+    )
     cases, kept, threads, finish = {}, [], [], threading.Event()
 
     async def awaited(take):
@@ -170,7 +176,13 @@ def test_error_of_the_owner_is_still_logged():
         asyncio.get_running_loop().set_exception_handler(
             lambda _, context: messages.append(context["message"])
         )
-        async with Node(1, free_addresses(1), objects=[locks], settings=Settings(request_timeout_s=HANG_S)):
+        async with Node(
+            1,
+            free_addresses(1),
+            objects=[locks],
+            settings=Settings(request_timeout_s=HANG_S),
+            data_dir=":memory:",
+        ):
             await asyncio.wait([asyncio.create_task(fail())])
         gc.collect()
 

@@ -24,7 +24,7 @@ def test_each_test_cluster_has_its_own_keys():
 def test_values_are_copies_and_outlast_the_node():
     lists = Dict(list[int])
     mirror = lists.mirror()
-    with Node(1, free_addresses(1), objects=[lists], settings=QUICK):
+    with Node(1, free_addresses(1), objects=[lists], settings=QUICK, data_dir=":memory:"):
         lists.put.wait("a", [1])
         mirror["a"].append(2)
     age_s = mirror.age_s
@@ -36,7 +36,7 @@ def test_values_are_copies_and_outlast_the_node():
 def test_copy_leaves_out_a_value_that_cannot_be_decoded(caplog, encoded):
     numbers = Dict(int)
     mirror = numbers.mirror("n/")
-    with Node(1, free_addresses(1), objects=[numbers], settings=QUICK):
+    with Node(1, free_addresses(1), objects=[numbers], settings=QUICK, data_dir=":memory:"):
         for key in "abc":
             numbers.put.wait(f"n/{key}", 1)
         numbers.machine.put.wait("n/b", encoded)
@@ -92,6 +92,6 @@ def test_subclass_may_have_its_own_mirror():
             self.mirror = {}
 
     numbers = Backed()
-    with Node(1, free_addresses(1), objects=[numbers], settings=QUICK):
+    with Node(1, free_addresses(1), objects=[numbers], settings=QUICK, data_dir=":memory:"):
         numbers.mirror["a"] = numbers.put.wait("a", 5)
         assert Dict.mirror(numbers)["a"] == 5

@@ -24,7 +24,7 @@ def shared(here: Handle, there: Handle) -> Generator[None]:
     """Run a node with the first object and a client with the second one."""
     nodes = free_addresses(1)
     with (
-        Node(1, nodes, objects=[here], settings=QUICK),
+        Node(1, nodes, objects=[here], settings=QUICK, data_dir=":memory:"),
         Client(nodes, objects=[there], settings=QUICK),
     ):
         yield
@@ -82,7 +82,7 @@ def test_lock_excludes_other_threads() -> None:
 
 def test_lock_that_a_fixture_enters_in_another_thread_is_released() -> None:
     locks = Locks()
-    with Node(1, free_addresses(1), objects=[locks], settings=QUICK):
+    with Node(1, free_addresses(1), objects=[locks], settings=QUICK, data_dir=":memory:"):
         with ThreadPoolExecutor(1) as pool:
             stack = pool.submit(
                 lambda: (stack := ExitStack(), stack.enter_context(locks.lock("x")))
@@ -108,7 +108,7 @@ def test_thread_learns_that_its_lock_is_lost() -> None:
             if error is not None:
                 raise error
 
-    with Node(1, free_addresses(1), objects=[locks], settings=QUICK):
+    with Node(1, free_addresses(1), objects=[locks], settings=QUICK, data_dir=":memory:"):
         with pytest.raises(LeaseLost, match="lock 'x' was lost"):
             work(None)
         with pytest.raises(ZeroDivisionError):
@@ -119,7 +119,7 @@ def test_thread_learns_that_its_lock_is_lost() -> None:
 @pytest.mark.slow
 def test_block_exit_after_stop_reports_lock_loss() -> None:
     locks = Locks()
-    with Node(1, free_addresses(1), objects=[locks], settings=QUICK):
+    with Node(1, free_addresses(1), objects=[locks], settings=QUICK, data_dir=":memory:"):
         safe, short = locks.lock("x", ttl_s=1e6).acquire.wait(), locks.lock("y", ttl_s=3).acquire.wait()
         blocks = ExitStack(), ExitStack()
         for block, held in zip(blocks, (safe, short), strict=True):
@@ -153,7 +153,7 @@ def test_threads_process_jobs() -> None:
 
 def test_missing_wait_in_thread_gives_hint() -> None:
     counter = Counter()
-    with Node(1, free_addresses(1), objects=[counter], settings=QUICK) as node:
+    with Node(1, free_addresses(1), objects=[counter], settings=QUICK, data_dir=":memory:") as node:
         for ask in (counter.add, counter.get, node.snapshot):
             with pytest.raises(ConfigurationError, match=r"no event loop runs in this thread: .*\.wait\("):
                 ask()
@@ -163,7 +163,7 @@ def test_missing_wait_in_thread_gives_hint() -> None:
 def test_blocking_call_on_event_loop_gives_hint() -> None:
     async def scenario() -> None:
         store, locks = Dict(str), Locks()
-        async with Node(1, free_addresses(1), objects=[store, locks], settings=QUICK):
+        async with Node(1, free_addresses(1), objects=[store, locks], settings=QUICK, data_dir=":memory:"):
             with pytest.raises(ConfigurationError, match="use await"):
                 store.get.wait("x")
             with pytest.raises(ConfigurationError, match="`async for`"):
@@ -199,7 +199,10 @@ def test_handle_methods_support_introspection() -> None:
     assert copy.deepcopy(store).put != store.put
 
     async def scenario() -> None:
-        async with Node(1, free_addresses(1), objects=[store], settings=QUICK), asyncio.TaskGroup() as tasks:
+        async with (
+            Node(1, free_addresses(1), objects=[store], settings=QUICK, data_dir=":memory:"),
+            asyncio.TaskGroup() as tasks,
+        ):
             put = tasks.create_task(store.put.run("x", "quiet"))
             assert await put == 1
             assert await Dict.get(store, "x") == "quiet"

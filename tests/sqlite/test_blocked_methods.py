@@ -135,7 +135,10 @@ def test_blocking_methods_are_abandoned_without_an_effect(tmp_path, size):
 def test_node_continues_wherever_code_of_the_user_fails_to_return(fault):
     async def scenario():
         mill = Mill()
-        async with Node(1, free_addresses(1), machine=mill, settings=SETTINGS), AsyncExitStack() as stack:
+        async with (
+            Node(1, free_addresses(1), machine=mill, settings=SETTINGS, data_dir=":memory:"),
+            AsyncExitStack() as stack,
+        ):
             stack.callback(released.set)
             with pytest.raises(CommandInterrupted):
                 await mill.fail(fault)
@@ -150,7 +153,11 @@ def test_node_stops_with_too_many_abandoned_commands(monkeypatch):
     async def scenario():
         async with AsyncExitStack() as stack:
             stack.callback(released.set)
-            await (node := Node(1, free_addresses(1), machine=(mill := Mill()), settings=SETTINGS)).start()
+            await (
+                node := Node(
+                    1, free_addresses(1), machine=(mill := Mill()), settings=SETTINGS, data_dir=":memory:"
+                )
+            ).start()
             stack.push_async_callback(node.stop)
             with pytest.raises(RaftError):
                 await mill.work(True)

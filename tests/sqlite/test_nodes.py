@@ -166,7 +166,7 @@ def test_endless_query_ends_when_nobody_waits_for_it(end):
             return super().query(sql)
 
     async def scenario():
-        async with Node(1, free_addresses(1), machine=Watched(), settings=QUICK) as node:
+        async with Node(1, free_addresses(1), machine=Watched(), settings=QUICK, data_dir=":memory:") as node:
             await node.apply("a")
             if end == "timeout":
                 while not has_begun.is_set():  # On a busy machine, it may time out before its turn.
@@ -193,7 +193,9 @@ def test_endless_query_ends_when_nobody_waits_for_it(end):
 
 def test_new_cluster_has_the_latest_tables_before_its_first_command():
     async def scenario():
-        async with Node(1, free_addresses(1), machine=PricedLedger(), settings=QUICK) as node:
+        async with Node(
+            1, free_addresses(1), machine=PricedLedger(), settings=QUICK, data_dir=":memory:"
+        ) as node:
             assert await node.query("SELECT count(price) FROM rows") == [(0,)]
 
     run(scenario())

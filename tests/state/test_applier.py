@@ -80,7 +80,7 @@ BookNode: TypeAlias = Node[Order, int, int, str]
 
 
 def node_of(
-    book: Book, id: NodeId, nodes: Mapping[NodeId, Address], data_dir: Path | None = None
+    book: Book, id: NodeId, nodes: Mapping[NodeId, Address], data_dir: Path | str = ":memory:"
 ) -> BookNode:
     return Node(id, nodes, entry_type=Order, machine=book, data_dir=data_dir, settings=QUICK)
 
@@ -310,7 +310,7 @@ def test_calls_require_a_machine() -> None:
     results: list[Result[Any]] = []
 
     async def scenario() -> None:
-        async with Node(1, free_addresses(1), entry_type=str, settings=QUICK) as node:
+        async with Node(1, free_addresses(1), entry_type=str, settings=QUICK, data_dir=":memory:") as node:
             untyped: Any = node
             for call in (untyped.apply, untyped.query):
                 with pytest.raises(ConfigurationError, match="machine="):
@@ -491,7 +491,9 @@ def test_calls_time_out_on_lagging_node() -> None:
     rare = replace(QUICK, heartbeat_s=30.0, election_min_s=60.0, election_max_s=90.0)
 
     async def scenario() -> None:
-        async with Node(1, free_addresses(1), entry_type=Order, machine=Book(slow), settings=rare) as node:
+        async with Node(
+            1, free_addresses(1), entry_type=Order, machine=Book(slow), settings=rare, data_dir=":memory:"
+        ) as node:
             await node.append([Note("x")] * MANY)
             # Applying these takes more than 3 s.
             command = node.apply(Note("y"), timeout_s=2.2)
@@ -607,7 +609,9 @@ def test_reference_machine_on_three_nodes() -> None:
         async with AsyncExitStack() as stack:
             started: list[Node[Command, Value | None, Get, Value | None]] = [
                 await stack.enter_async_context(
-                    Node(id, nodes, entry_type=Command, machine=KeyValue(), settings=QUICK)
+                    Node(
+                        id, nodes, entry_type=Command, machine=KeyValue(), settings=QUICK, data_dir=":memory:"
+                    )
                 )
                 for id in nodes
             ]

@@ -30,7 +30,10 @@ def test_quarantine_and_repair(monkeypatch):
         objects = {id: release()() for id in addresses}
         objects[1].skew = 1
         async with AsyncExitStack() as stack:
-            nodes = [Node(id, addresses, objects=[objects[id]], settings=QUICK) for id in addresses]
+            nodes = [
+                Node(id, addresses, objects=[objects[id]], settings=QUICK, data_dir=":memory:")
+                for id in addresses
+            ]
             for node in nodes:
                 await stack.enter_async_context(node)
             await objects[2].book(8)

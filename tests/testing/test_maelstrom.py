@@ -64,7 +64,7 @@ def running(*words: str | Path) -> Generator[Node]:
     process = Program(["-m", "totora.testing.maelstrom", *map(str, words)], environment)
     with process:
         try:
-            yield Node(process)
+            yield Node(process, data_dir=":memory:")
         finally:
             process.kill()
 

@@ -138,7 +138,7 @@ def test_append_reads_pipes_and_files_as_they_are(tmp_path):
     nodes = listed(free_addresses(1))
     log = tmp_path / "log"
     (tmp_path / "lines").write_bytes(b"a\x1ab\r\nc\n")
-    with running(log, "node", "--id", "1", "--nodes", nodes):
+    with running(log, "node", "--id", "1", "--nodes", nodes, "--data", ":memory:"):
         wait_for_text(log, "became the leader")
         totora("append", "--nodes", nodes, "lines")
         totora("append", "--nodes", nodes, stdin="d\ne\n")
@@ -162,7 +162,7 @@ def test_pipes_carry_utf_8_and_may_be_closed(tmp_path, monkeypatch):
         assert process.returncode == 1
         return line
 
-    with running(log, "node", "--id", "1", "--nodes", nodes):
+    with running(log, "node", "--id", "1", "--nodes", nodes, "--data", ":memory:"):
         wait_for_text(log, "became the leader")
         lines = f"{text}\r\n".encode() * 2_000
         subprocess.run([*TOTORA, "append", "--nodes", nodes], input=lines, capture_output=True, check=True)

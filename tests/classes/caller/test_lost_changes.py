@@ -204,7 +204,7 @@ def test_node_examines_a_derived_attribute_once(load):
         )
         shop, _ = load(DATACLASS + "    built = [0]\n" + hook, 'self.last = None; order.status += "!"')
         built = sys.modules[type(shop).__module__].Order.built
-        async with Node(1, free_addresses(1), objects=[shop], settings=QUICK) as node:
+        async with Node(1, free_addresses(1), objects=[shop], settings=QUICK, data_dir=":memory:") as node:
             await shop.add()
             await shop.change()
             before = built[0]
@@ -315,7 +315,7 @@ def test_node_reports_it_once_and_stays_healthy(load, caplog, mark, name):
     shop, line = load(DATACLASS, f'order.{name} = "paid"', mark=mark)
 
     async def scenario():
-        async with Node(1, free_addresses(1), objects=[shop], settings=QUICK) as node:
+        async with Node(1, free_addresses(1), objects=[shop], settings=QUICK, data_dir=":memory:") as node:
             await shop.add()
             problems = diagnose({1: node.status()})
             for _ in range(3):
@@ -335,7 +335,7 @@ def test_reports_of_a_node_are_bounded(load):
     shop, _ = load(DATACLASS, 'vars(order).update((f"n{each}" * 900, 1) for each in range(500))')
 
     async def scenario():
-        async with Node(1, free_addresses(1), objects=[shop], settings=QUICK) as node:
+        async with Node(1, free_addresses(1), objects=[shop], settings=QUICK, data_dir=":memory:") as node:
             await shop.add()
             await shop.change()
             return node.status().lost_changes

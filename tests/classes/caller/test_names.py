@@ -47,7 +47,11 @@ def test_misspelt_queue(others):
     async def scenario():
         nodes, queue = free_addresses(1), Queue(str, "paymnts")
         async with Node(
-            1, nodes, objects=[Tickets(), Dict(str, "notes"), Queue(str, "payments")], settings=QUICK
+            1,
+            nodes,
+            objects=[Tickets(), Dict(str, "notes"), Queue(str, "payments")],
+            settings=QUICK,
+            data_dir=":memory:",
         ):
             with pytest.raises(Exception, match=r"objects are Tickets, notes, payments:|paymnts"):
                 async with Client(nodes, objects=[queue, *others()], settings=QUICK):

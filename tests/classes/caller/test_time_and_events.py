@@ -155,7 +155,10 @@ def test_node_uses_its_own_timers_and_leases_if_another_was_created_later():
     async def main():
         alarms, locks = Alarms(), Locks()
         first, _ = (
-            Node(1, {1: ("127.0.0.1", 1)}, bind=("127.0.0.1", 0), objects=[alarms, locks]) for _ in range(2)
+            Node(
+                1, {1: ("127.0.0.1", 1)}, bind=("127.0.0.1", 0), objects=[alarms, locks], data_dir=":memory:"
+            )
+            for _ in range(2)
         )
         async with first, asyncio.timeout(60):
             await alarms.set("soon", 0.01)

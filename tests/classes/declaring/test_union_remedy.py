@@ -12,7 +12,7 @@ def test_refused_union_in_an_attribute_names_its_remedy():
         class Orders(Replicated):
             last: make_dataclass("Buy", []) | make_dataclass("Sell", []) | None = None
 
-        Node(1, "1=127.0.0.1:1", objects=[Orders()])
+        Node(1, "1=127.0.0.1:1", objects=[Orders()], data_dir=":memory:")
 
     with pytest.raises(ConfigurationError, match=r"msgspec\.Struct, tag=True"):
         create()

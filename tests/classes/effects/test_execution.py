@@ -168,6 +168,6 @@ def test_program_with_a_plain_class_cannot_choose_the_leader():
 
     with (
         pytest.raises(ConfigurationError, match="Plain is a plain one"),
-        Node(1, free_addresses(1), objects=[Ledger(), Plain()], execute_on="leader"),
+        Node(1, free_addresses(1), objects=[Ledger(), Plain()], execute_on="leader", data_dir=":memory:"),
     ):
         pass

@@ -118,6 +118,7 @@ def run(scenario, **settings):
             free_addresses(1),
             objects=[planner, queue],
             settings=Settings(request_timeout_s=HANG_S, **settings),
+            data_dir=":memory:",
         ):
             await scenario(planner, queue)
 

@@ -271,7 +271,7 @@ def test_backup_that_begins_within_effects_has_their_call(tmp_path, monkeypatch)
 
 def test_effects_of_an_entry_are_not_skipped(caplog):
     settings = replace(SETTINGS, skip_entries=tuple(range(1, 20)))
-    with Node(1, free_addresses(1), objects=(listed := objects()), settings=settings):
+    with Node(1, free_addresses(1), objects=(listed := objects()), settings=settings, data_dir=":memory:"):
         listed[0].fill.wait(3)
         assert listed[0].size.wait() == 3
     assert "although it is in skip_entries" in caplog.text
@@ -282,7 +282,13 @@ def test_effects_are_sent_in_datagrams():
     with ExitStack() as stack:
         for id in nodes:
             stack.enter_context(
-                Node(id, nodes, objects=listed[id], settings=replace(SETTINGS, transport="udp"))
+                Node(
+                    id,
+                    nodes,
+                    objects=listed[id],
+                    settings=replace(SETTINGS, transport="udp"),
+                    data_dir=":memory:",
+                )
             )
         for id, (board, _) in listed.items():
             board.fill.wait(id * 2_000)

@@ -84,7 +84,7 @@ def test_nested_call_error_suggests_direct() -> None:
         nodes = free_addresses(1)
         here, there = Audited("stock"), Audited("stock")
         async with (
-            Node(1, nodes, objects=[here], settings=QUICK) as node,
+            Node(1, nodes, objects=[here], settings=QUICK, data_dir=":memory:") as node,
             Client(nodes, objects=[there], settings=QUICK),
         ):
             assert await here.add_again(1) == 1
@@ -107,8 +107,8 @@ def test_nested_remote_call_is_rejected() -> None:
         nodes, others = free_addresses(1), free_addresses(1)
         stock = Audited()
         async with (
-            Node(1, nodes, objects=[stock], settings=QUICK),
-            Node(1, others, objects=[there := Counter("elsewhere")], settings=QUICK),
+            Node(1, nodes, objects=[stock], settings=QUICK, data_dir=":memory:"),
+            Node(1, others, objects=[there := Counter("elsewhere")], settings=QUICK, data_dir=":memory:"),
             Client(others, objects=[elsewhere], settings=QUICK),
         ):
             with pytest.raises(ConfigurationError, match=r"elsewhere\.add is called within .* add\.direct"):
@@ -143,7 +143,7 @@ def test_hooks_cannot_call_objects(tmp_path: Path, caplog: pytest.LogCaptureFixt
     async def scenario() -> None:
         others = free_addresses(1)
         async with (
-            Node(1, others, objects=[there := Counter("elsewhere")], settings=QUICK),
+            Node(1, others, objects=[there := Counter("elsewhere")], settings=QUICK, data_dir=":memory:"),
             Client(others, objects=[elsewhere], settings=QUICK),
         ):
             for attempt in range(2):
@@ -187,8 +187,8 @@ class Slow(Replicated):
 def test_call_from_other_thread_is_allowed_during_apply() -> None:
     slow, counter = Slow(), Counter()
     with (
-        Node(1, free_addresses(1), objects=[slow], settings=QUICK),
-        Node(1, free_addresses(1), objects=[counter], settings=QUICK),
+        Node(1, free_addresses(1), objects=[slow], settings=QUICK, data_dir=":memory:"),
+        Node(1, free_addresses(1), objects=[counter], settings=QUICK, data_dir=":memory:"),
         ThreadPoolExecutor(1) as threads,
     ):
         stayed = threads.submit(slow.stay.wait)

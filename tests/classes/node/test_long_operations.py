@@ -86,7 +86,7 @@ def one_step_per_slice(monkeypatch):
     BLOCKED.clear()
 
 
-def node_of(*objects, nodes=None, data_dir=None):
+def node_of(*objects, nodes=None, data_dir=":memory:"):
     return Node(1, nodes or free_addresses(1), objects=objects, data_dir=data_dir, settings=SETTINGS)
 
 
@@ -315,7 +315,7 @@ def test_iterators_decode_in_steps(method):
     async def scenario():
         table, values = Dict(Value), [Value(n) for n in range(count)]
         contents = {"objects": [table]} if method == "items" else {"entry_type": Value}
-        async with Node(1, free_addresses(1), settings=SETTINGS, **contents) as node:
+        async with Node(1, free_addresses(1), settings=SETTINGS, data_dir=":memory:", **contents) as node:
             if method == "items":
                 await asyncio.gather(*(table.put(str(value), value) for value in values))
                 iterator = table.items()
@@ -340,7 +340,9 @@ def test_iterators_do_not_skip_an_undecodable_entry(method):
                 raise ValueError("refused")
 
     async def scenario():
-        async with Node(1, free_addresses(1), entry_type=Value, settings=SETTINGS) as node:
+        async with Node(
+            1, free_addresses(1), entry_type=Value, settings=SETTINGS, data_dir=":memory:"
+        ) as node:
             await node.append([Value(n) for n in range(3)])
             refused.add(1)
             iterator = getattr(node, method)(1)

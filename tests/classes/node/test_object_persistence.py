@@ -165,7 +165,9 @@ def test_unserializable_type_is_rejected_only_in_new_directory(
             with pytest.raises(ConfigurationError, match=r"People\.people may contain values of type Person"):
                 async with started(tmp_path, People()):
                     pass
-        async with Node(1, free_addresses(1), objects=[people := People()], settings=QUICK):
+        async with Node(
+            1, free_addresses(1), objects=[people := People()], settings=QUICK, data_dir=":memory:"
+        ):
             assert await people.add("ann") == 1
         assert len(warned(caplog, "not_restorable")) == 1
         with monkeypatch.context() as patch:
@@ -204,7 +206,7 @@ def test_object_is_reset_for_each_node(tmp_path: Path) -> None:
     async def scenario() -> None:
         seeded = Seeded()
         for _ in range(3):
-            async with Node(1, free_addresses(1), objects=[seeded], settings=QUICK):
+            async with Node(1, free_addresses(1), objects=[seeded], settings=QUICK, data_dir=":memory:"):
                 assert (await seeded.add("pear"), await seeded.add("fig")) == (6, 1)
         for count in range(3):
             async with started(tmp_path, seeded) as (node, _):
@@ -218,14 +220,14 @@ def test_failed_start_detaches_object() -> None:
     async def scenario() -> None:
         seeded, nodes = Seeded(), free_addresses(1)
         with pytest.raises(ConfigurationError, match="from 1 to 65535"):
-            Node(1, {1: ("127.0.0.1", 0)}, objects=[seeded])
-        async with Node(1, nodes, objects=[Seeded()], settings=QUICK):
+            Node(1, {1: ("127.0.0.1", 0)}, objects=[seeded], data_dir=":memory:")
+        async with Node(1, nodes, objects=[Seeded()], settings=QUICK, data_dir=":memory:"):
             with pytest.raises(ConfigurationError, match="cannot listen"):
-                await Node(1, nodes, objects=[seeded], settings=QUICK).start()
-        async with Node(1, nodes, objects=[seeded], settings=QUICK):
+                await Node(1, nodes, objects=[seeded], settings=QUICK, data_dir=":memory:").start()
+        async with Node(1, nodes, objects=[seeded], settings=QUICK, data_dir=":memory:"):
             assert await seeded.add("pear") == 6
             with pytest.raises(ConfigurationError, match="belongs to a node or client already"):
-                Node(1, free_addresses(1), objects=[seeded])
+                Node(1, free_addresses(1), objects=[seeded], data_dir=":memory:")
             assert await seeded.add("pear") == 7
 
     run(scenario())
@@ -234,7 +236,10 @@ def test_failed_start_detaches_object() -> None:
 def test_first_started_node_owns_shared_object() -> None:
     async def scenario() -> None:
         seeded = Seeded()
-        first, second = (Node(1, free_addresses(1), objects=[seeded], settings=QUICK) for _ in range(2))
+        first, second = (
+            Node(1, free_addresses(1), objects=[seeded], settings=QUICK, data_dir=":memory:")
+            for _ in range(2)
+        )
         async with first:
             assert await seeded.add("pear") == 6
             with pytest.raises(ConfigurationError, match="belongs to a node or client already"):
@@ -246,14 +251,14 @@ def test_first_started_node_owns_shared_object() -> None:
 
 def test_abandoned_node_detaches_objects(caplog: pytest.LogCaptureFixture) -> None:
     seeded = Seeded()
-    left = Node(1, free_addresses(1), objects=[seeded], settings=QUICK)
+    left = Node(1, free_addresses(1), objects=[seeded], settings=QUICK, data_dir=":memory:")
 
     async def leave() -> None:
         await left.start()
         probe.links(left).close()
 
     async def scenario() -> None:
-        async with Node(1, free_addresses(1), objects=[seeded], settings=QUICK):
+        async with Node(1, free_addresses(1), objects=[seeded], settings=QUICK, data_dir=":memory:"):
             assert await seeded.add("pear") == 6
 
     caplog.set_level(logging.CRITICAL)
@@ -267,9 +272,9 @@ def test_abandoned_node_detaches_objects(caplog: pytest.LogCaptureFixture) -> No
 def test_reset_failure_is_reported() -> None:
     async def scenario() -> None:
         inventory = Inventory()
-        async with Node(1, free_addresses(1), objects=[inventory], settings=QUICK):
+        async with Node(1, free_addresses(1), objects=[inventory], settings=QUICK, data_dir=":memory:"):
             await inventory.add("pear")
         with pytest.raises(ConfigurationError, match=r"create a new object; .*: stock"):
-            await Node(1, free_addresses(1), objects=[inventory], settings=QUICK).start()
+            await Node(1, free_addresses(1), objects=[inventory], settings=QUICK, data_dir=":memory:").start()
 
     run(scenario())

@@ -69,7 +69,7 @@ def test_node_and_client_get_same_results_and_errors() -> None:
         nodes = free_addresses(1)
         here, there = Inventory(), Inventory()
         async with (
-            Node(1, nodes, objects=[here, Counter()], settings=QUICK),
+            Node(1, nodes, objects=[here, Counter()], settings=QUICK, data_dir=":memory:"),
             Client(nodes, objects=[Counter(), there], settings=QUICK),
         ):
             for inventory in (here, there):
@@ -139,7 +139,7 @@ def test_nodes_and_clients_refuse_the_same_arguments() -> None:
         nodes = free_addresses(1)
         here, there = Inventory(), Inventory()
         async with (
-            Node(1, nodes, objects=[here], settings=QUICK),
+            Node(1, nodes, objects=[here], settings=QUICK, data_dir=":memory:"),
             Client(nodes, objects=[there], settings=QUICK),
         ):
             wrong: Any = 5
@@ -165,7 +165,7 @@ def test_node_and_client_agree_on_wrong_annotation() -> None:
         nodes = free_addresses(1)
         here, there = Sloppy(), Sloppy()
         async with (
-            Node(1, nodes, objects=[here], settings=QUICK),
+            Node(1, nodes, objects=[here], settings=QUICK, data_dir=":memory:"),
             Client(nodes, objects=[there], settings=QUICK),
         ):
             for sloppy in (here, there):
@@ -193,7 +193,7 @@ def test_node_takes_arguments_that_cannot_be_sent() -> None:
 
     async def scenario() -> None:
         predicates = Predicates()
-        async with Node(1, free_addresses(1), objects=[predicates], settings=QUICK):
+        async with Node(1, free_addresses(1), objects=[predicates], settings=QUICK, data_dir=":memory:"):
             await predicates.add("pear")
             assert await predicates.matches(str.islower) == 1
 
@@ -204,7 +204,10 @@ def test_node_takes_arguments_that_cannot_be_sent() -> None:
 def test_blocking_calls_from_threads() -> None:
     nodes = free_addresses(1)
     here, there = Inventory(), Inventory()
-    with Node(1, nodes, objects=[here], settings=QUICK), Client(nodes, objects=[there], settings=QUICK):
+    with (
+        Node(1, nodes, objects=[here], settings=QUICK, data_dir=":memory:"),
+        Client(nodes, objects=[there], settings=QUICK),
+    ):
         assert here.add.wait("pear") == 1
         assert there.add.wait("pear", count=2) == 3
         assert there.left.using(timeout_s=5).wait("pear") == 3
@@ -215,7 +218,7 @@ def test_blocking_calls_from_threads() -> None:
 def test_blocking_calls_with_user_event_loop() -> None:
     async def scenario() -> None:
         inventory = Inventory()
-        async with Node(1, free_addresses(1), objects=[inventory], settings=QUICK):
+        async with Node(1, free_addresses(1), objects=[inventory], settings=QUICK, data_dir=":memory:"):
             added = await asyncio.gather(*(asyncio.to_thread(inventory.add.wait, "pear") for _ in range(5)))
             assert sorted(added) == [1, 2, 3, 4, 5]
 
@@ -224,7 +227,7 @@ def test_blocking_calls_with_user_event_loop() -> None:
 
 def test_node_has_a_machine_or_objects() -> None:
     with pytest.raises(ConfigurationError, match="pass machine= or objects="):
-        Node(1, free_addresses(1), machine=Inventory(), objects=[Inventory()])  # type: ignore[arg-type]
+        Node(1, free_addresses(1), machine=Inventory(), objects=[Inventory()], data_dir=":memory:")  # type: ignore[arg-type]
 
 
 @pytest.mark.slow
@@ -233,7 +236,7 @@ def test_dictionary_of_typed_values() -> None:
         nodes = free_addresses(1)
         here, there = Dict(float), Dict(float)
         async with (
-            Node(1, nodes, objects=[here], settings=QUICK),
+            Node(1, nodes, objects=[here], settings=QUICK, data_dir=":memory:"),
             Client(nodes, objects=[there], settings=QUICK),
         ):
             assert await here.put("fruit/pear", 0.5) == 1
@@ -272,7 +275,7 @@ def test_stale_watch_reports_oldest_revision() -> None:
         nodes = free_addresses(1)
         here, there = Dict(bytes), Dict(bytes)
         async with (
-            Node(1, nodes, objects=[here], settings=QUICK),
+            Node(1, nodes, objects=[here], settings=QUICK, data_dir=":memory:"),
             Client(nodes, objects=[there], settings=QUICK),
         ):
             for _ in range(20):
@@ -288,7 +291,7 @@ def test_stale_watch_reports_oldest_revision() -> None:
 def test_value_expires() -> None:
     async def scenario() -> None:
         prices = Dict(int)
-        async with Node(1, free_addresses(1), objects=[prices], settings=QUICK):
+        async with Node(1, free_addresses(1), objects=[prices], settings=QUICK, data_dir=":memory:"):
             await prices.put("pear", 1, ttl_s=0.05)
             ends = [change async for change in _first(prices, 2)]
             assert ends == [Change(1, "pear", 1), Change(2, "pear", None)]
@@ -307,7 +310,7 @@ async def _first(dictionary: Dict[int], count: int):  # type: ignore[no-untyped-
 def test_set_and_a_counter() -> None:
     async def scenario() -> None:
         colours, visits = Set(str), Counter("visits")
-        async with Node(1, free_addresses(1), objects=[colours, visits], settings=QUICK):
+        async with Node(1, free_addresses(1), objects=[colours, visits], settings=QUICK, data_dir=":memory:"):
             assert [await colours.add("red"), await colours.add("blue"), await colours.add("red")] == [
                 True,
                 True,
@@ -330,7 +333,7 @@ def test_values_of_another_type_are_refused_before_they_are_mixed(kind: Any) -> 
         nodes = free_addresses(1)
         texts, same, numbers = kind(str, "prices"), kind(str, "prices"), kind(int, "prices")
         async with (
-            Node(1, nodes, objects=[texts], settings=QUICK),
+            Node(1, nodes, objects=[texts], settings=QUICK, data_dir=":memory:"),
             Client(nodes, objects=[same], settings=QUICK),
             Client(nodes, objects=[numbers], settings=QUICK),
         ):
@@ -348,8 +351,8 @@ def test_peer_with_other_value_type_is_refused() -> None:
     async def scenario() -> None:
         nodes = free_addresses(2)
         async with (
-            Node(1, nodes, objects=[Dict(str, "prices")], settings=QUICK) as node,
-            Node(2, nodes, objects=[Dict(float, "prices")], settings=QUICK),
+            Node(1, nodes, objects=[Dict(str, "prices")], settings=QUICK, data_dir=":memory:") as node,
+            Node(2, nodes, objects=[Dict(float, "prices")], settings=QUICK, data_dir=":memory:"),
         ):
             await eventually("it is refused", lambda: "'prices'" in str(node.status().peers))
 
@@ -362,7 +365,7 @@ def test_undecodable_value_is_reported() -> None:
         nodes = free_addresses(1)
         numbers, texts = Dict(float, "prices"), Dict(int, "prices")
         async with (
-            Node(1, nodes, objects=[numbers], settings=QUICK),
+            Node(1, nodes, objects=[numbers], settings=QUICK, data_dir=":memory:"),
             Client(nodes, objects=[texts], settings=QUICK),
         ):
             revision = await numbers.put("pear", 0.5)

@@ -75,7 +75,7 @@ class Site(Running):
 
 
 @contextmanager
-def running(make=objects, data_dir=None, **settings):
+def running(make=objects, data_dir=":memory:", **settings):
     made, nodes = make(), free_addresses(1)
     with Node(
         1, nodes, objects=made, data_dir=data_dir, settings=Settings(request_timeout_s=HANG_S, **settings)

@@ -77,7 +77,9 @@ class Running:
 @contextmanager
 def running(make=objects, name=None, **settings):
     made, nodes = make(), free_addresses(1)
-    with Node(1, nodes, objects=made, settings=Settings(request_timeout_s=HANG_S, **settings)):
+    with Node(
+        1, nodes, objects=made, settings=Settings(request_timeout_s=HANG_S, **settings), data_dir=":memory:"
+    ):
         host, port = nodes[1]
         name = name or f"{make.__module__}:{make.__name__}"
         yield Running(made, (f"--nodes=1={host}:{port}", f"--objects={name}", f"--timeout={HANG_S}"))

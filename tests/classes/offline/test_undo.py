@@ -843,7 +843,10 @@ def test_member_with_the_longest_log_is_read():
     with ExitStack() as stack:
         settings = Settings(request_timeout_s=HANG_S)
         started_nodes = [
-            stack.enter_context(Node(id, nodes, objects=members[id - 1], settings=settings)) for id in nodes
+            stack.enter_context(
+                Node(id, nodes, objects=members[id - 1], settings=settings, data_dir=":memory:")
+            )
+            for id in nodes
         ]
         site = bank.Site(
             members[0], (f"--nodes={listed}", f"--objects={__name__}:objects", f"--timeout={HANG_S}")

@@ -150,10 +150,14 @@ def test_an_import_into_an_unused_attribute_needs_it_on_all_members(tmp_path, th
     nodes, settings = free_addresses(3), Settings(request_timeout_s=HANG_S)
     with ExitStack() as stack:
         for id in 1, 2:
-            stack.enter_context(Node(id, nodes, objects=(objects := with_rates()), settings=settings))
+            stack.enter_context(
+                Node(id, nodes, objects=(objects := with_rates()), settings=settings, data_dir=":memory:")
+            )
         objects[0].put.wait("ann", 5)  # The first write would wait while a member has other types.
         with ExitStack() as last:
-            node = last.enter_context(Node(3, nodes, objects=(third or first)(), settings=settings))
+            node = last.enter_context(
+                Node(3, nodes, objects=(third or first)(), settings=settings, data_dir=":memory:")
+            )
             eventually_in_thread("the entry on node 3", lambda: node.status().applied_index > 1)
             if third is not None:
                 stack.enter_context(last.pop_all())

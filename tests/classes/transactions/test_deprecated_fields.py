@@ -49,7 +49,7 @@ class Shop(Transactional):
 def result_of(call, execute_on):
     async def main():
         shop = Shop()
-        async with Node(1, free_addresses(1), objects=[shop], execute_on=execute_on):
+        async with Node(1, free_addresses(1), objects=[shop], execute_on=execute_on, data_dir=":memory:"):
             return await call(shop)
 
     return asyncio.run(main())

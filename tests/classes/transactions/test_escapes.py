@@ -74,7 +74,9 @@ def served(request):
     if request.param == "testing":
         block = service.testing()
     else:
-        block = Node(1, {1: ("127.0.0.1", 1)}, bind=("127.0.0.1", 0), objects=service.objects)
+        block = Node(
+            1, {1: ("127.0.0.1", 1)}, bind=("127.0.0.1", 0), objects=service.objects, data_dir=":memory:"
+        )
     with block:
         yield shop
 

@@ -140,7 +140,7 @@ async def shop_node(*, is_remote=False):
     gate.nodes = nodes
     shop, before = Shop(gate, prices), (sys.getswitchinterval(), gc.get_threshold())
     try:
-        async with Node(1, nodes, objects=[shop, prices], settings=SETTINGS) as node:
+        async with Node(1, nodes, objects=[shop, prices], settings=SETTINGS, data_dir=":memory:") as node:
             if not is_remote:
                 yield node, shop, prices, gate
             else:

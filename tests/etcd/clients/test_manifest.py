@@ -41,7 +41,18 @@ class Store(Cluster):
 
     def command(self, id, data):
         nodes = "1={}:{}".format(*self.peers[id])
-        return [*TOTORA, "serve", "--id", "1", "--nodes", nodes, "--etcd", self.endpoint(id)]
+        return [
+            *TOTORA,
+            "serve",
+            "--id",
+            "1",
+            "--nodes",
+            nodes,
+            "--data",
+            ":memory:",
+            "--etcd",
+            self.endpoint(id),
+        ]
 
 
 class Kubelet:

@@ -77,7 +77,12 @@ def alone(
 ) -> Generator[Pair[str]]:
     """A cluster of one, which answers everything; volatile without a folder."""
     requests, responses = RaftNode.start(
-        1, free_addresses(1), entry_type=str, data_dir=folder, settings=settings, use_uvloop=use_uvloop
+        1,
+        free_addresses(1),
+        entry_type=str,
+        data_dir=folder or ":memory:",
+        settings=settings,
+        use_uvloop=use_uvloop,
     )
     try:
         yield requests, responses
@@ -90,7 +95,9 @@ def alone(
 @contextmanager
 def cut_off(settings: Settings = LONG_TIMEOUTS) -> Generator[Pair[str]]:
     """One node of three, the others do not run: it answers nothing before its time is over."""
-    requests, responses = RaftNode.start(1, free_addresses(3), entry_type=str, settings=settings)
+    requests, responses = RaftNode.start(
+        1, free_addresses(3), entry_type=str, settings=settings, data_dir=":memory:"
+    )
     try:
         yield requests, responses
     finally:

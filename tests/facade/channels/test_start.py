@@ -49,10 +49,10 @@ def test_invalid_settings_raise_from_start(tmp_path: Path) -> None:
     not_a_directory = tmp_path / "file"
     not_a_directory.write_text("")
     with pytest.raises(ConfigurationError, match="node 2 is not in nodes"):
-        RaftNode.start(2, nodes, entry_type=str)
+        RaftNode.start(2, nodes, entry_type=str, data_dir=":memory:")
     lenient = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     with pytest.raises(ConfigurationError, match=r"verify_mode = ssl\.CERT_REQUIRED"):
-        RaftNode.start(1, nodes, entry_type=str, tls=(lenient, lenient))
+        RaftNode.start(1, nodes, entry_type=str, tls=(lenient, lenient), data_dir=":memory:")
     with pytest.raises(ConfigurationError, match="file"):
         RaftNode.start(1, nodes, entry_type=str, data_dir=not_a_directory / "data")
     eventually_in_thread("no thread is left", lambda: not node_threads())
@@ -67,7 +67,7 @@ def test_loop_that_cannot_be_made_raises(monkeypatch: pytest.MonkeyPatch) -> Non
     monkeypatch.setattr("totora.facade.channels.node.new_event_loop", no_loop)
     eventually_in_thread("the threads of earlier tests have ended", lambda: not node_threads())
     with pytest.raises(OSError, match=os.strerror(errno.EMFILE)):
-        RaftNode.start(1, free_addresses(1), entry_type=str)
+        RaftNode.start(1, free_addresses(1), entry_type=str, data_dir=":memory:")
     assert node_threads() == []
 
 

@@ -157,7 +157,7 @@ def channels(stack: ExitStack, hint, machine, transport, folder):
     addresses, options, served = real_network(stack, transport)
     pairs = {}
     for id in addresses:
-        pairs[id] = RaftNode.start(id, addresses, entry_type=hint, **options)
+        pairs[id] = RaftNode.start(id, addresses, entry_type=hint, data_dir=":memory:", **options)
         served[id] = stack.enter_context(pairs[id][0])
     for role, id in roles(elected(lambda: {each: pair[0].status() for each, pair in pairs.items()})):
         for name in "send", "send_async":

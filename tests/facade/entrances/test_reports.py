@@ -60,7 +60,7 @@ def annotated(result=int, query=Add, answer=int):
 def test_unusable_annotation_is_reported_and_spares_the_others(hint, place, text):
     machine = annotated(**{place: hint})
     with pytest.warns(RuntimeWarning, match=text) as caught:
-        Node(1, NODES, machine=machine())
+        Node(1, NODES, machine=machine(), data_dir=":memory:")
     assert [each.filename for each in caught] == [__file__]
     assert signature_of(machine).command is Add
     if place != "query":
@@ -78,9 +78,9 @@ def test_type_variable_of_commands_is_reported_unless_entry_type_replaces_it():
     class Stack(annotated()):
         def apply(self, command: list[TypeVar("T")]) -> None: ...
 
-    Node(1, NODES, machine=Stack(), entry_type=list[int])
+    Node(1, NODES, machine=Stack(), entry_type=list[int], data_dir=":memory:")
     with pytest.warns(RuntimeWarning, match="argument of Stack.apply.*T is a type variable"):
-        Node(1, NODES, machine=Stack())
+        Node(1, NODES, machine=Stack(), data_dir=":memory:")
 
 
 @pytest.mark.parametrize("hint", [object, str | date])

@@ -163,7 +163,7 @@ def leading_in_greenlets():
         except totora.LeaseLost:
             return "lost"
 
-    with totora.Node(1, nodes, entry_type=str) as node:
+    with totora.Node(1, nodes, entry_type=str, data_dir=":memory:") as node:
         working = gevent.spawn(job)
         reading = gevent.spawn(lambda: [leader.id for leader in node.leaders()])
         entered.wait()
@@ -186,7 +186,7 @@ def leading_in_a_child():
         with pytest.raises(totora.NodeStopped, match="forked"):
             next(node.leaders())
 
-    with totora.Node(1, nodes, entry_type=str) as node, node.leading() as lead:
+    with totora.Node(1, nodes, entry_type=str, data_dir=":memory:") as node, node.leading() as lead:
         in_children(child)
         lead.check()
 

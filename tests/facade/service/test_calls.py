@@ -180,7 +180,7 @@ def test_reading_state_at_client_warns():
 
 def test_node_takes_over_the_objects():
     shop = Shop()
-    with Node(1, free_addresses(1), objects=shop.service.objects):
+    with Node(1, free_addresses(1), objects=shop.service.objects, data_dir=":memory:"):
         shop.seats.take.wait("A1")
         assert shop.seats.taken == ["A1"]
 

@@ -103,7 +103,7 @@ def test_later_change_has_no_effect(name, through):
         return await getattr(program, f"has_{found}")(await pending)
 
     async def at_node():
-        async with Node(1, free_addresses(1), objects=program.all, settings=SETTINGS):
+        async with Node(1, free_addresses(1), objects=program.all, settings=SETTINGS, data_dir=":memory:"):
             return await main()
 
     if through == "node":

@@ -21,7 +21,7 @@ def configured(monkeypatch):
     """The seats of the node in TOTORA_NODES."""
     nodes, shop = f"1={format_address(free_addresses(1)[1])}", Shop()
     monkeypatch.setenv("TOTORA_NODES", nodes)
-    with Node(1, nodes, objects=shop.service.objects):
+    with Node(1, nodes, objects=shop.service.objects, data_dir=":memory:"):
         yield shop.seats
 
 

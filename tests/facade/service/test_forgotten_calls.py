@@ -437,7 +437,7 @@ def node_cases(node, client):
 def node_and_client():
     nodes = free_addresses(1)
     with (
-        Node(1, nodes, entry_type=int, settings=QUICK) as node,
+        Node(1, nodes, entry_type=int, settings=QUICK, data_dir=":memory:") as node,
         Client(nodes, entry_type=int, settings=QUICK) as client,
     ):
         yield node, client
@@ -456,7 +456,10 @@ def test_pending_result_of_a_node_warns_as_a_condition():
     async def scenario():
         silent = []
         nodes = free_addresses(1)
-        async with Node(1, nodes, entry_type=int) as node, Client(nodes, entry_type=int) as client:
+        async with (
+            Node(1, nodes, entry_type=int, data_dir=":memory:") as node,
+            Client(nodes, entry_type=int) as client,
+        ):
             for name, method, arguments in node_cases(node, client):
                 result = method(*arguments)
                 with suppress(RuntimeWarning):  # Warnings are errors here.
@@ -530,7 +533,7 @@ def test_thread_cannot_add_a_command_to_the_group_of_the_event_loop():
         thread.join()
         await first
 
-    with Node(1, free_addresses(1), machine=KeyValue(), entry_type=Command) as node:
+    with Node(1, free_addresses(1), machine=KeyValue(), entry_type=Command, data_dir=":memory:") as node:
         node.wait(node.apply, Put("first", "0"))
         node.wait(on_loop)
     assert len(errors) == 1
@@ -541,12 +544,12 @@ def test_override_of_propose_runs_once_in_a_thread():
         def propose(self, entry):
             return super().propose(f"eu:{entry}")
 
-    with Prefixing(1, free_addresses(1), entry_type=str) as node:
+    with Prefixing(1, free_addresses(1), entry_type=str, data_dir=":memory:") as node:
         future = node.propose("a")
         eventually_in_thread("it is committed", future.done)
     assert future.result().value == "eu:a"
 
 
 def test_checked_method_has_its_annotations():
-    node = Node(1, free_addresses(1), entry_type=str)
+    node = Node(1, free_addresses(1), entry_type=str, data_dir=":memory:")
     assert node.stop.__annotations__ == Node.stop.__annotations__ == {"return": "None"}

@@ -140,7 +140,14 @@ def test_call_from_the_machine_is_refused(service):
 @pytest.mark.slow
 def test_embedded_node_refuses_it_too(service):
     """The outcome of a command must not depend on how its node was started."""
-    node = Node(1, "1=127.0.0.1:1", bind=("127.0.0.1", 0), machine=service.machine, entry_type=int)
+    node = Node(
+        1,
+        "1=127.0.0.1:1",
+        bind=("127.0.0.1", 0),
+        machine=service.machine,
+        entry_type=int,
+        data_dir=":memory:",
+    )
     with node, pytest.raises(CommandFailed, match="cannot call a service"):
         node.wait(node.apply, WAIT_FOR_SERVICE)
 

@@ -57,7 +57,7 @@ def test_program_with_tls_and_hostname(name, tmp_path):
     authority.cert_pem.write_to_path(ca)
     authority.issue_cert("node-1").private_key_and_cert_chain_pem.write_to_path(own)
     files = {"TOTORA_TLS_CERT": own, "TOTORA_TLS_KEY": own, "TOTORA_TLS_CA": ca}
-    with Node(1, nodes, objects=Shop().service.objects, tls=tls_contexts(own, own, ca)):
+    with Node(1, nodes, objects=Shop().service.objects, tls=tls_contexts(own, own, ca), data_dir=":memory:"):
         run_module(PROGRAMS, name, TOTORA_NODES=f"1=localhost:{nodes[1][1]}", **files)
 
 

@@ -14,19 +14,19 @@ from totora import Node
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def of_module() -> AsyncGenerator[Node[str]]:
-    async with Node(1, free_addresses(1), entry_type=str) as node:
+    async with Node(1, free_addresses(1), entry_type=str, data_dir=":memory:") as node:
         yield node
 
 
 @pytest_asyncio.fixture(scope="session", loop_scope="session")
 async def of_session() -> AsyncGenerator[Node[str]]:
-    async with Node(1, free_addresses(1), entry_type=str) as node:
+    async with Node(1, free_addresses(1), entry_type=str, data_dir=":memory:") as node:
         yield node
 
 
 @pytest.fixture(scope="session")
 def on_thread() -> Generator[Node[str]]:
-    with Node(1, free_addresses(1), entry_type=str) as node:
+    with Node(1, free_addresses(1), entry_type=str, data_dir=":memory:") as node:
         yield node
 
 

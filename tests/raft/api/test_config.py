@@ -229,9 +229,9 @@ def test_node_must_be_in_its_list() -> None:
 def test_every_api_rejects_invalid_list(id: int, nodes: dict[int, Address]) -> None:
     """The error is raised before a thread, a socket or a file is opened."""
     with pytest.raises(ConfigurationError):
-        Node(id, nodes, entry_type=str)
+        Node(id, nodes, entry_type=str, data_dir=":memory:")
     with pytest.raises(ConfigurationError):
-        RaftNode.start(id, nodes, entry_type=str)
+        RaftNode.start(id, nodes, entry_type=str, data_dir=":memory:")
     if id not in nodes:
         return
     with pytest.raises(ConfigurationError):
@@ -240,10 +240,10 @@ def test_every_api_rejects_invalid_list(id: int, nodes: dict[int, Address]) -> N
 
 def test_entry_type_that_cannot_be_encoded_is_refused() -> None:
     with pytest.raises(ConfigurationError) as raised:
-        Node(1, {1: HERE}, entry_type=Node)
+        Node(1, {1: HERE}, entry_type=Node, data_dir=":memory:")
     assert str(raised.value) == f"entry_type {Node!r} is not supported by msgspec"
     with pytest.raises(ConfigurationError) as raised:
-        Node(1, {1: HERE}, entry_type=list[Node[str]])
+        Node(1, {1: HERE}, entry_type=list[Node[str]], data_dir=":memory:")
     assert str(raised.value).startswith(f"entry_type {list[Node[str]]!r} is not supported by msgspec: ")
 
 
@@ -298,14 +298,14 @@ def test_every_api_refuses_remote_plaintext() -> None:
     """For a node, this also applies to the address that it binds."""
     away = {1: HERE, 2: ("192.0.2.1", 7001)}
     with pytest.raises(ConfigurationError, match=r"192\.0\.2\.1:7001 is not loopback"):
-        Node(1, away, entry_type=str)
+        Node(1, away, entry_type=str, data_dir=":memory:")
     with pytest.raises(ConfigurationError, match=r"192\.0\.2\.1:7001 is not loopback"):
-        RaftNode.start(1, away, entry_type=str)
+        RaftNode.start(1, away, entry_type=str, data_dir=":memory:")
     with pytest.raises(ConfigurationError, match=r"192\.0\.2\.1:7001 is not loopback"):
         Client(away, entry_type=str)
     with pytest.raises(ConfigurationError, match=r"0\.0\.0\.0:7001 is not loopback"):
-        Node(1, {1: HERE}, entry_type=str, bind=("0.0.0.0", 7001))
-    Node(1, away, entry_type=str, insecure_plaintext=True)
+        Node(1, {1: HERE}, entry_type=str, bind=("0.0.0.0", 7001), data_dir=":memory:")
+    Node(1, away, entry_type=str, insecure_plaintext=True, data_dir=":memory:")
     Client(away, entry_type=str, insecure_plaintext=True)
 
 

@@ -122,7 +122,7 @@ def test_undecodable_entry_fails_only_its_reader() -> None:
 
     async def scenario() -> None:
         async with (
-            Node(1, nodes, entry_type=str, settings=QUICK) as node,
+            Node(1, nodes, entry_type=str, settings=QUICK, data_dir=":memory:") as node,
             Client(nodes, entry_type=str) as client,
         ):
             good = await node.propose("good")
@@ -159,7 +159,7 @@ def test_groups_have_no_reference_cycles() -> None:
     nodes = free_addresses(1)
 
     async def scenario() -> None:
-        async with Node(1, nodes, entry_type=Kept, settings=QUICK) as node:
+        async with Node(1, nodes, entry_type=Kept, settings=QUICK, data_dir=":memory:") as node:
             gc.disable()
             try:
                 index = 0

@@ -48,7 +48,7 @@ def test_finds_only_reachable_node(first: NodeId) -> None:
         async with (
             answering(nodes[2], responds_with(b"HTTP/1.1 400 Bad Request\r\n\r\n")),
             answering(nodes[3], responds_with(b"", then="closes")),
-            Node(1, {1: nodes[4]}, entry_type=str, settings=QUICK),
+            Node(1, {1: nodes[4]}, entry_type=str, settings=QUICK, data_dir=":memory:"),
             client_of(nodes, first) as client,
         ):
             entry = await client.propose("entry")
@@ -69,7 +69,7 @@ def test_fails_over_from_silent_node(monkeypatch: pytest.MonkeyPatch) -> None:
         async with (
             answering(nodes[1], responds_with(b"")),
             answering(nodes[2], responds_with(b"".join(encode_handshake(Welcome(1, None, 2, b"", 1, 0))))),
-            Node(1, {1: nodes[3]}, entry_type=str, settings=QUICK) as node,
+            Node(1, {1: nodes[3]}, entry_type=str, settings=QUICK, data_dir=":memory:") as node,
             client_of(nodes, 1) as client,
         ):
             entry = await client.propose("entry")
@@ -132,7 +132,7 @@ def test_fails_over_after_protocol_error(answer: bytes) -> None:
     async def scenario() -> None:
         async with (
             answering(nodes[1], responds_with(welcome + answer)),
-            Node(1, {1: nodes[2]}, entry_type=str, settings=QUICK),
+            Node(1, {1: nodes[2]}, entry_type=str, settings=QUICK, data_dir=":memory:"),
             client_of(nodes, 1) as client,
         ):
             await client.propose("entry")
@@ -228,7 +228,7 @@ def test_long_log_is_read_page_by_page() -> None:
 
     async def scenario() -> None:
         settings = Settings(request_timeout_s=HANG_S)
-        async with Node(1, nodes, entry_type=bytes, settings=settings) as node:
+        async with Node(1, nodes, entry_type=bytes, settings=settings, data_dir=":memory:") as node:
             for start in range(0, len(sizes), 500):
                 await node.append(
                     [bytes(size) for size in sizes[start : start + 500] if size < 1 << 20] or [b""]
@@ -260,10 +260,10 @@ def test_statuses_report_status_or_error_per_node() -> None:
 
     async def scenario() -> None:
         async with (
-            Node(1, {1: nodes[1]}, entry_type=str, settings=QUICK) as node,
+            Node(1, {1: nodes[1]}, entry_type=str, settings=QUICK, data_dir=":memory:") as node,
             answering(nodes[3], responds_with(b"")),
             answering(nodes[4], responds_with(b"HTTP/1.1 400 Bad Request\r\n\r\n")),
-            Node[bytes](5, {5: nodes[5]}, entry_type=bytes, settings=QUICK),
+            Node[bytes](5, {5: nodes[5]}, entry_type=bytes, settings=QUICK, data_dir=":memory:"),
             client_of(nodes) as client,
         ):
             await node.propose("entry")
@@ -292,7 +292,7 @@ def test_administration_uses_the_open_connection() -> None:
             silent.setblocking(False)
             nodes = {1: silent.getsockname(), 2: free_addresses(2)[2]}
             async with (
-                Node(2, {2: nodes[2]}, entry_type=str, settings=QUICK),
+                Node(2, {2: nodes[2]}, entry_type=str, settings=QUICK, data_dir=":memory:"),
                 Client(nodes, entry_type=str) as client,
             ):
                 await client.propose("entry")

@@ -51,7 +51,7 @@ def test_unsent_request_is_unavailable() -> None:
             ):
                 for host, port in nodes.values():
                     await times_out(call, Unavailable, f"{host}:{port} connection refused")
-            async with Node(1, {1: nodes[1]}, entry_type=str, settings=QUICK) as node:
+            async with Node(1, {1: nodes[1]}, entry_type=str, settings=QUICK, data_dir=":memory:") as node:
                 entry = await client.propose("the only one")
                 assert [found async for found in node.entries()] == [entry]
 
@@ -194,7 +194,7 @@ def test_temporary_refusal_is_retried(code: str) -> None:
                 await times_out(
                     lambda seconds: client.read_index(timeout_s=seconds), Unavailable, f"refuses for {code}"
                 )
-            async with Node(1, nodes, entry_type=str, settings=QUICK):
+            async with Node(1, nodes, entry_type=str, settings=QUICK, data_dir=":memory:"):
                 await asking
 
     run(scenario())
@@ -206,8 +206,8 @@ def test_permanently_refusing_node_is_skipped() -> None:
 
     async def scenario() -> None:
         async with (
-            Node[bytes](1, {1: nodes[1]}, entry_type=bytes, settings=QUICK),
-            Node(2, {2: nodes[2]}, entry_type=str, settings=QUICK),
+            Node[bytes](1, {1: nodes[1]}, entry_type=bytes, settings=QUICK, data_dir=":memory:"),
+            Node(2, {2: nodes[2]}, entry_type=str, settings=QUICK, data_dir=":memory:"),
             client_of(nodes, 1) as client,
         ):
             await client.propose("entry")
@@ -220,7 +220,7 @@ def test_entry_type_mismatch_is_reported() -> None:
 
     async def scenario() -> None:
         async with (
-            Node[bytes](1, nodes, entry_type=bytes, settings=QUICK),
+            Node[bytes](1, nodes, entry_type=bytes, settings=QUICK, data_dir=":memory:"),
             Client(nodes, entry_type=str) as client,
         ):
             with pytest.raises(

@@ -39,7 +39,7 @@ def member(store_id: bytes, role: StreamRole = "control") -> Hello:
 @asynccontextmanager
 async def node_1() -> AsyncGenerator[tuple[Node[str], Links]]:
     """Run node 1 without its only peer, so that nothing is committed."""
-    async with Node(1, free_addresses(2), entry_type=str, settings=QUICK) as node:
+    async with Node(1, free_addresses(2), entry_type=str, settings=QUICK, data_dir=":memory:") as node:
         links = probe.links(node)
         assert isinstance(links, Links)
         yield node, links

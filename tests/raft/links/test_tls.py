@@ -297,7 +297,9 @@ def test_silent_tls_peer_times_out(authority: Authority) -> None:
     settings = Settings(handshake_timeout_s=2)
 
     async def scenario() -> None:
-        async with Node(1, nodes, entry_type=str, tls=authority.of_node(1), settings=settings) as node:
+        async with Node(
+            1, nodes, entry_type=str, tls=authority.of_node(1), settings=settings, data_dir=":memory:"
+        ) as node:
             reader, writer = await asyncio.open_connection(*nodes[1], ssl=authority.contexts("client")[1])
             await eventually("it is known", lambda: links(node)._unidentified)
             with contextlib.suppress(ConnectionError, ssl.SSLError):
@@ -405,7 +407,7 @@ def test_contexts_must_require_certificates(
     contexts[position].verify_mode = mode
 
     async def scenario() -> None:
-        node = Node(1, nodes, entry_type=str, tls=contexts)
+        node = Node(1, nodes, entry_type=str, tls=contexts, data_dir=":memory:")
         with pytest.raises(ConfigurationError, match=r"verify_mode = ssl\.CERT_REQUIRED"):
             await node.start()
         client = Client(nodes, entry_type=str, tls=contexts[position])
@@ -414,4 +416,4 @@ def test_contexts_must_require_certificates(
 
     run(scenario())
     with pytest.raises(ConfigurationError, match=r"verify_mode = ssl\.CERT_REQUIRED"):
-        RaftNode.start(1, nodes, entry_type=str, tls=contexts)
+        RaftNode.start(1, nodes, entry_type=str, tls=contexts, data_dir=":memory:")

@@ -60,7 +60,7 @@ def test_node_joins_a_leader_that_once_had_another_address(tmp_path, transport):
                 await node.propose("x" * 40_000)
         async with Node(1, {1: new}, data_dir=tmp_path, **options) as node:
             await node.members.add(1, new)
-            async with Node(2, {1: new, 2: second}, join=True, **options) as joined:
+            async with Node(2, {1: new, 2: second}, join=True, data_dir=":memory:", **options) as joined:
                 await node.members.add(2, second, voter=False)
                 await eventually("it has joined", lambda: joined.status().cluster_id)
                 assert (await joined.propose("last")).index > 40
@@ -111,7 +111,7 @@ def test_restart_replaces_streams_that_were_never_closed():
         nodes = free_addresses(2)
         fields = {"role": "control", "node_id": 2, "list_hash": hash_of_list(nodes), "store_id": b"2" * 16}
         fields |= {"fingerprint": EntryCodec(str).fingerprint, "host": nodes[2][0], "port": nodes[2][1]}
-        async with Node(1, nodes, entry_type=str, settings=SETTINGS) as node:
+        async with Node(1, nodes, entry_type=str, settings=SETTINGS, data_dir=":memory:") as node:
             earlier, later = [await Stranger.connect(node.address) for _ in range(2)]
             assert isinstance(await earlier.greet(hello(**fields, incarnation=1, start_id=7)), Welcome)
             assert isinstance(await later.greet(hello(**fields, incarnation=2, start_id=8)), Welcome)
@@ -128,7 +128,7 @@ def test_restart_replaces_streams_that_were_never_closed():
 def test_new_address_keeps_the_role(id, method):
     async def scenario():
         first, old, new = free_addresses(3).values()
-        async with Node(1, {1: first}, entry_type=str, settings=SETTINGS) as node:
+        async with Node(1, {1: first}, entry_type=str, settings=SETTINGS, data_dir=":memory:") as node:
             members = node.members
             await members.add(2, old, voter=False)
             moved = await (members.add(id, new) if method == "add" else members.change([Wanted(id, *new)]))
@@ -140,7 +140,7 @@ def test_new_address_keeps_the_role(id, method):
 
 def test_host_name_that_would_overfill_a_batch_is_refused():
     async def scenario():
-        async with Node(1, free_addresses(1), entry_type=str, settings=SETTINGS) as node:
+        async with Node(1, free_addresses(1), entry_type=str, settings=SETTINGS, data_dir=":memory:") as node:
             with pytest.raises(InvalidRequest, match="needs a host"):
                 await node.members.add(2, ("a." * 30_000 + "invalid", 7000))
 

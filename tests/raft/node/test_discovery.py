@@ -197,7 +197,7 @@ def test_invalid_settings_fail_early(tmp_path: Path) -> None:
             wrong()
     discovery = Discovery(names, 3, names[0])
     for more, expected in (
-        ({}, "needs a data_dir"),
+        ({"data_dir": ":memory:"}, "needs a directory"),
         ({"data_dir": tmp_path, "join": True}, "omit join"),
         ({"data_dir": tmp_path, "settings": Settings(transport="udp")}, "discovery needs tcp"),
     ):

@@ -46,7 +46,7 @@ def test_members_store_exchanged_addresses(former_owners, transport, tmp_path):
 
 def test_thread_repeats_a_change_at_a_node_with_channels():
     nodes = free_addresses(1)
-    requests, responses = RaftNode.start(1, nodes, entry_type=str)
+    requests, responses = RaftNode.start(1, nodes, entry_type=str, data_dir=":memory:")
     with requests, Client(nodes) as client:
         with pytest.raises(AlreadyInEffect, match="node 1 votes already, at this address"):
             client.wait(client.members.add, 1, nodes[1], timeout_s=HANG_S)

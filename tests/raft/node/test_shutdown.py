@@ -54,6 +54,7 @@ def test_stop_disconnects_stalled_client(uvloop: bool) -> None:
             nodes,
             entry_type=bytes,
             settings=Settings(heartbeat_s=0.005, election_min_s=0.01, election_max_s=0.02),
+            data_dir=":memory:",
         ) as node:
             first = await node.propose(bytes(1 << 20))
             for _ in range(7):
@@ -83,8 +84,8 @@ def test_stop_responds_before_closing_stream(uvloop: bool) -> None:
 
     async def scenario() -> None:
         async with (
-            Node(1, nodes, entry_type=str, settings=QUICK) as one,
-            Node(2, nodes, entry_type=str, settings=QUICK) as two,
+            Node(1, nodes, entry_type=str, settings=QUICK, data_dir=":memory:") as one,
+            Node(2, nodes, entry_type=str, settings=QUICK, data_dir=":memory:") as two,
         ):
             await one.propose("first")
             leader, other = (one, two) if one.status().role == "leader" else (two, one)
@@ -112,7 +113,7 @@ def test_stop_closes_incoming_connections(kind: str, uvloop: bool) -> None:
     nodes = free_addresses(1)
 
     async def scenario() -> None:
-        async with Node(1, nodes, entry_type=str, settings=QUICK) as node:
+        async with Node(1, nodes, entry_type=str, settings=QUICK, data_dir=":memory:") as node:
             strangers = [await Stranger.connect(node.address) for _ in range(20)]
             for stranger in strangers:
                 if kind == "greeted":
@@ -129,7 +130,7 @@ def test_stop_closes_incoming_connections(kind: str, uvloop: bool) -> None:
 
 async def of_a_node(address: Any) -> None:
     nodes = free_addresses(1) | {2: address}
-    async with Node(1, nodes, entry_type=str, settings=QUICK) as node:
+    async with Node(1, nodes, entry_type=str, settings=QUICK, data_dir=":memory:") as node:
         links: Any = probe.links(node)
         await eventually("it dials", lambda: links.counters.dialled)
 
@@ -196,7 +197,7 @@ def test_stopped_node_is_collected(uvloop: bool) -> None:
             QUICK,
             Settings(heartbeat_s=0.05, election_min_s=0.3, election_max_s=0.6, transport="udp"),
         ):
-            node = Node(1, nodes, entry_type=str, settings=settings)
+            node = Node(1, nodes, entry_type=str, settings=settings, data_dir=":memory:")
             async with node:
                 await eventually("it asks for votes", partial(asks, node))
             kept.append(weakref.ref(probe.runtime(node)))

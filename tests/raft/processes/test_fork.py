@@ -243,7 +243,7 @@ def check_child(own):
 os.fstat = fstat_without_inodes
 extend_for_nodes()
 address = "127.0.0.1", int(sys.argv[1])
-with Node(1, {1: address}, entry_type=str), Client({1: address}, entry_type=str) as client:
+with Node(1, {1: address}, entry_type=str, data_dir=":memory:"), Client({1: address}, entry_type=str) as client:
     client.wait(client.propose, "x")
     assert len(internet_sockets()) >= 3
     check_child([])

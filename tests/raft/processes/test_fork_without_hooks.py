@@ -21,8 +21,8 @@ if sys.argv[1] != "followed":
     mmap.mmap = OtherSystem
 logging.disable()
 sys.setswitchinterval(60)  # A child that inherits a request for the interpreter's lock would hang in any program.
-requests, responses = RaftNode.start(1, free_addresses(1), entry_type=int)
-with requests, Node(1, free_addresses(1), entry_type=int) as node:
+requests, responses = RaftNode.start(1, free_addresses(1), entry_type=int, data_dir=":memory:")
+with requests, Node(1, free_addresses(1), entry_type=int, data_dir=":memory:") as node:
     node.wait(node.append, list(range(1_000)), timeout_s=60)
     entries = node.entries(timeout_s=60)
     requests.send(append_request([1]))

@@ -27,8 +27,8 @@ from totora import (
 )
 
 
-def alone(nodes: dict[int, Address] | None = None, **others: Any) -> Node[str]:
-    return Node(1, nodes or free_addresses(1), entry_type=str, settings=QUICK, **others)
+def alone(nodes: dict[int, Address] | None = None, data_dir: Any = ":memory:", **others: Any) -> Node[str]:
+    return Node(1, nodes or free_addresses(1), entry_type=str, settings=QUICK, data_dir=data_dir, **others)
 
 
 async def refused_start(node: Node[str]) -> str:

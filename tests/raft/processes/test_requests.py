@@ -228,7 +228,7 @@ def test_entry_of_a_users_type_is_checked_before_it_is_appended(wrong: Any) -> N
     nodes = free_addresses(1)
 
     async def scenario() -> None:
-        async with Node(1, nodes, entry_type=Money, settings=QUICK) as node:
+        async with Node(1, nodes, entry_type=Money, settings=QUICK, data_dir=":memory:") as node:
             with pytest.raises(InvalidRequest, match="an entry is not of type Money: "):
                 await node.propose(wrong)
             with pytest.raises(InvalidRequest, match="an entry is not of type Money: "):

@@ -59,7 +59,9 @@ def test_expired_command_is_reported_until_it_uses_the_state(monkeypatch):
     hanging, settings = Hanging(), Settings(request_timeout_s=HANG_S, command_timeout_s=1)
 
     async def scenario():
-        async with Node(1, free_addresses(1), objects=[hanging], settings=settings) as node:
+        async with Node(
+            1, free_addresses(1), objects=[hanging], settings=settings, data_dir=":memory:"
+        ) as node:
             with pytest.raises(CommandInterrupted):
                 await hanging.hang()
             (line,) = (status := node.status()).stuck

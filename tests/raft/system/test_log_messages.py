@@ -79,7 +79,7 @@ import logging, sys
 from totora import Node
 
 logging.basicConfig(level=logging.INFO)
-with Node(1, {1: ("127.0.0.1", int(sys.argv[1]))}, entry_type=str) as node:
+with Node(1, {1: ("127.0.0.1", int(sys.argv[1]))}, entry_type=str, data_dir=":memory:") as node:
     node.wait(node.propose, "x")
 """
 
@@ -97,7 +97,7 @@ def test_basic_logging_shows_messages() -> None:
 
 def test_joining_node_logs_how_to_add_it(caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
-        async with Node(4, free_addresses(4), entry_type=str, join=True):
+        async with Node(4, free_addresses(4), entry_type=str, join=True, data_dir=":memory:"):
             pass
 
     with caplog.at_level("INFO", "totora"):

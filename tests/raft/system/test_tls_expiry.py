@@ -48,7 +48,9 @@ def test_each_certificate_is_watched_until_it_is_renewed(old, tmp_path, caplog, 
         nodes = free_addresses(2)
         async with AsyncExitStack() as stack:
             for id in nodes:
-                node = Node(id, nodes, objects=[kv := Etcd()], tls=files.pair(f"node-{id}"))
+                node = Node(
+                    id, nodes, objects=[kv := Etcd()], tls=files.pair(f"node-{id}"), data_dir=":memory:"
+                )
                 await stack.enter_async_context(node)
             await stack.enter_async_context(kv.listen("127.0.0.1:0", tls=files.server("etcd")))
             await stack.enter_async_context(Monitor(node).listen("127.0.0.1:0", tls=files.server("http")))
@@ -87,7 +89,9 @@ def test_files_that_would_prevent_the_next_start_are_a_fault(tmp_path, monkeypat
     files = Files(tmp_path)
 
     async def scenario():
-        async with Node(1, free_addresses(1), entry_type=str, tls=files.pair("node-1")) as node:
+        async with Node(
+            1, free_addresses(1), entry_type=str, tls=files.pair("node-1"), data_dir=":memory:"
+        ) as node:
             (tmp_path / "node-1").write_text("cut off")
             await eventually("a fault", lambda: "would not start again" in str(node.status().faults))
             assert len(node.status().faults) == 1

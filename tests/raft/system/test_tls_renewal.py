@@ -29,7 +29,7 @@ def renew(files, name="node-1", issuer="ca", **options):
 
 
 def context_of_node(files):
-    return Node(1, free_addresses(1), entry_type=str, tls=files.pair("node-1")).tls[0]
+    return Node(1, free_addresses(1), entry_type=str, tls=files.pair("node-1"), data_dir=":memory:").tls[0]
 
 
 @pytest.mark.parametrize("flaw", FLAWS)
@@ -41,7 +41,7 @@ def test_unusable_renewal_is_reported_at_once_until_it_is_corrected(flaw, tmp_pa
             return (await client.statuses(timeout_s=HANG_S))[1].faults
 
     async def scenario():
-        async with Node(1, nodes, entry_type=str, tls=files.pair("node-1")) as node:
+        async with Node(1, nodes, entry_type=str, tls=files.pair("node-1"), data_dir=":memory:") as node:
             renew(files, **options)
             (fault,) = await faults()
             assert words in fault
@@ -70,7 +70,7 @@ def test_node_with_the_flags_of_etcd_tries_a_renewal_for_its_host(flaw, tmp_path
         "peer-trusted-ca-file": files.ca,
     }
     pair = peer_contexts(Flags(given))
-    Node(1, {1: ("localhost", 7000)}, entry_type=str, tls=pair)
+    Node(1, {1: ("localhost", 7000)}, entry_type=str, tls=pair, data_dir=":memory:")
     renew(files, **{"name": "localhost"} | FLAWS[flaw][0])
     assert all(tls.current_context(each) is each and tls.why_not_renewed(each) for each in pair)
     renew(files, "localhost")
@@ -89,7 +89,9 @@ def test_renewal_needs_a_name_that_the_flags_of_etcd_allow(flag, tmp_path):
         "peer-trusted-ca-file": files.ca,
         flag: "localhost,allowed",
     }
-    context = Node(1, {1: ("localhost", 7000)}, entry_type=str, tls=peer_contexts(Flags(given))).tls[1]
+    context = Node(
+        1, {1: ("localhost", 7000)}, entry_type=str, tls=peer_contexts(Flags(given)), data_dir=":memory:"
+    ).tls[1]
     renew(files, "other")
     assert tls.current_context(context) is context
     assert "an allowed" in tls.why_not_renewed(context)

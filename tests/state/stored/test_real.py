@@ -121,7 +121,7 @@ def test_check_of_an_upgrade_refuses_a_machine_with_its_own_files(tmp_path):
 )
 def test_machine_that_cannot_work_is_refused(methods, error):
     with pytest.raises(ConfigurationError, match=error):
-        Node(1, {1: ("127.0.0.1", 1)}, machine=type("Wrong", (Ledger,), methods)())
+        Node(1, {1: ("127.0.0.1", 1)}, machine=type("Wrong", (Ledger,), methods)(), data_dir=":memory:")
 
 
 @pytest.mark.slow
@@ -177,7 +177,7 @@ def test_annotation_of_the_index_is_not_the_type_of_the_commands():
             return await client.apply("a")
 
     with pytest.raises(ConfigurationError, match="entry_type"):
-        Node(1, {1: ("127.0.0.1", 1)}, machine=Untyped())
+        Node(1, {1: ("127.0.0.1", 1)}, machine=Untyped(), data_dir=":memory:")
     assert use(Ledger(), None, scenario) == 1
 
 

@@ -16,6 +16,7 @@ import click
 from ... import __version__
 from ...errors import NodeStopped
 from ...facade.node import Node
+from ...raft.system.data_path import require_intended
 from ...raft.system.descriptors import raise_limit
 from ...raft.system.log_messages import log_event
 from ...raft.system.real import node_ports
@@ -113,6 +114,7 @@ async def running_member(
     from ...etcd.server.listener import serve
 
     store, data = Etcd(quota_bytes=configuration.quota_bytes), data_directory(flags)
+    require_intended(str(data))
     bind, *other_binds = configuration.binds
     node: Node[Any] = Node(
         members.id,

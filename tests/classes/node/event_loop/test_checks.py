@@ -70,7 +70,7 @@ class Hooks(Transactional):
 
 def node_of(hooks, nodes=None, **settings):
     settings = Settings(request_timeout_s=HANG_S, **settings)
-    return Node(1, nodes or free_addresses(1), objects=[hooks], settings=settings)
+    return Node(1, nodes or free_addresses(1), objects=[hooks], settings=settings, data_dir=":memory:")
 
 
 def test_calls_continue_during_the_check_of_a_timer(gate):

@@ -64,7 +64,7 @@ async def running():
     try:
         async with (
             asyncio.timeout(HANG_S),
-            Node(1, free_addresses(1), objects=[till], settings=QUICK) as node,
+            Node(1, free_addresses(1), objects=[till], settings=QUICK, data_dir=":memory:") as node,
         ):
             await till.add()
             yield node, till
@@ -136,7 +136,10 @@ class Price:
 def test_value_that_hangs_or_fails_affects_only_its_caller():
     async def main():
         prices = Dict(Price, "prices")
-        async with asyncio.timeout(HANG_S), Node(1, free_addresses(1), objects=[prices], settings=QUICK):
+        async with (
+            asyncio.timeout(HANG_S),
+            Node(1, free_addresses(1), objects=[prices], settings=QUICK, data_dir=":memory:"),
+        ):
             for cents in -1, 0, 1:
                 await prices.put(str(cents), Price(cents))
             BEGAN.set()

@@ -33,7 +33,7 @@ class Mail:
 def run(scenario, *objects, after_stop=None):
     async def main():
         async with asyncio.timeout(10):
-            async with Node(1, free_addresses(1), objects=objects, settings=QUICK):
+            async with Node(1, free_addresses(1), objects=objects, settings=QUICK, data_dir=":memory:"):
                 await scenario()
             if after_stop is not None:
                 await after_stop()

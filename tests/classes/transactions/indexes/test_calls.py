@@ -300,7 +300,7 @@ def test_unique_index_is_refused_where_every_node_executes_commands():
 
     for objects, execute_on in ([UniqueUsers()], "all"), ([UniqueUsers(), Counter()], None):
         with pytest.raises(ConfigurationError, match=r"UniqueUsers\.by_name is unique"):
-            Node(1, {1: ("127.0.0.1", 1)}, objects=objects, execute_on=execute_on)
+            Node(1, {1: ("127.0.0.1", 1)}, objects=objects, execute_on=execute_on, data_dir=":memory:")
 
 
 def test_entry_that_every_node_executes_keeps_its_effect():

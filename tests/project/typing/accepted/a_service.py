@@ -49,7 +49,7 @@ def threads() -> None:
 
 
 def pairs() -> None:
-    requests, _ = RaftNode.start(1, [(1, ("127.0.0.1", 7001))], entry_type=Order)
+    requests, _ = RaftNode.start(1, [(1, ("127.0.0.1", 7001))], entry_type=Order, data_dir=":memory:")
     requests.send(append_request([Order("reed", 3)]))
 
 

@@ -36,6 +36,6 @@ async def through_a_service() -> None:
 
 
 def of_another_type() -> None:
-    Node(1, NODES, entry_type=str, machine=Texts())  # E: it takes lists
-    Node(1, NODES, entry_type=list[int], machine=Lists())  # E: it answers nothing
-    Node(1, NODES, entry_type=Command, machine=KeyValue())
+    Node(1, NODES, entry_type=str, machine=Texts(), data_dir=":memory:")  # E: it takes lists
+    Node(1, NODES, entry_type=list[int], machine=Lists(), data_dir=":memory:")  # E: it answers nothing
+    Node(1, NODES, entry_type=Command, machine=KeyValue(), data_dir=":memory:")

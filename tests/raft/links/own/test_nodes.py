@@ -39,7 +39,9 @@ async def cluster(names=NAMES):
     options = {"entry_type": str, "settings": QUICK, **switch.options}
     async with AsyncExitStack() as stack:
         for id, name in names.items():
-            switch.nodes[name] = await stack.enter_async_context(Node(id, names, **options))
+            switch.nodes[name] = await stack.enter_async_context(
+                Node(id, names, data_dir=":memory:", **options)
+            )
         yield switch, await stack.enter_async_context(Client(names, **options))
     await asyncio.gather(*switch.tasks)
     assert {end.closes for end in switch.ends} <= {1}
@@ -103,7 +105,7 @@ async def dropped(address):
 def test_node_and_client_say_why_they_are_not_admitted(dial, text, caplog):
     async def scenario():
         options = {"entry_type": str, "dial": dial, "authenticated": True}
-        async with Node(1, NAMES, **options) as node, Client(NAMES, **options) as client:
+        async with Node(1, NAMES, data_dir=":memory:", **options) as node, Client(NAMES, **options) as client:
             assert text in str((await client.statuses())[2])
             with pytest.raises(Unavailable):
                 await client.propose("a", timeout_s=0.05)
@@ -116,7 +118,7 @@ def test_node_and_client_say_why_they_are_not_admitted(dial, text, caplog):
 
 def test_other_data_ends_the_connection_and_is_logged(caplog):
     async def scenario():
-        async with Node(1, ALONE, entry_type=str, **OWN) as node:
+        async with Node(1, ALONE, entry_type=str, data_dir=":memory:", **OWN) as node:
             own, other = pipes()
             await own.send(b"GET / HTTP/1.1")
             assert "do not come from `dial`" in str(await node.serve(other, "10.0.0.9:5"))
@@ -129,7 +131,7 @@ def test_other_data_ends_the_connection_and_is_logged(caplog):
 def test_bind_opens_a_port_for_tools():
     async def scenario():
         addresses = free_addresses(1)
-        async with Node(1, ALONE, entry_type=str, bind=addresses[1], **OWN) as node:
+        async with Node(1, ALONE, entry_type=str, bind=addresses[1], data_dir=":memory:", **OWN) as node:
             async with Client(addresses, entry_type=str) as client:
                 assert (await client.propose("a")).value == "a"
             assert node.address == addresses[1]
@@ -174,11 +176,11 @@ def test_client_waits_for_a_slow_snapshot(monkeypatch, tmp_path):
 
 
 def node_in_thread():
-    return Node(1, ALONE, entry_type=str, **OWN)
+    return Node(1, ALONE, entry_type=str, data_dir=":memory:", **OWN)
 
 
 def channels():
-    return RaftNode.start(1, ALONE, entry_type=str, **OWN)[0]
+    return RaftNode.start(1, ALONE, entry_type=str, data_dir=":memory:", **OWN)[0]
 
 
 @pytest.mark.parametrize("opened", [node_in_thread, channels])
@@ -202,7 +204,7 @@ def test_serve_on_another_event_loop_ends_with_its_caller_and_with_the_node(open
 
 
 def test_serve_refuses_a_node_whose_event_loop_does_not_run():
-    node = Node(1, ALONE, entry_type=str, **OWN)
+    node = Node(1, ALONE, entry_type=str, data_dir=":memory:", **OWN)
     assert isinstance(run(node.serve(pipes()[0])), NodeStopped)
     with asyncio.Runner() as runner:
         runner.run(node.start())
@@ -232,7 +234,7 @@ class Blocking:
 )
 def test_serve_refuses(options, connection, text):
     async def scenario():
-        async with Node(1, LOOPBACK, entry_type=str, **options) as node:
+        async with Node(1, LOOPBACK, entry_type=str, data_dir=":memory:", **options) as node:
             with pytest.raises(ConfigurationError, match=text):
                 await node.serve(connection())
 
@@ -262,7 +264,7 @@ def test_every_constructor_refuses(make, options, text):
     [
         (partial(Node, 1, Discovery([("raft", 1)], expect=3)), "discovery does not work"),
         (partial(Node, 1, ALONE, ports=lambda: None), "ports= has a network"),
-        (partial(Node, 1, ALONE, bind="0.0.0.0:7001"), "0.0.0.0:7001 is not loopback"),
+        (partial(Node, 1, ALONE, data_dir=":memory:", bind="0.0.0.0:7001"), "0.0.0.0:7001 is not loopback"),
         (Service, "`totora run` use only TCP"),
     ],
 )

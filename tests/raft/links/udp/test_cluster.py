@@ -178,7 +178,9 @@ def test_clients_connect_over_tcp(tmp_path: Path) -> None:
 
 
 def test_channels_work_over_udp() -> None:
-    requests, responses = RaftNode.start(1, free_addresses(1), entry_type=str, settings=UDP)
+    requests, responses = RaftNode.start(
+        1, free_addresses(1), entry_type=str, settings=UDP, data_dir=":memory:"
+    )
     requests.send(append_request(["a", "b"]))
     requests.close()
     (answer,) = responses
@@ -342,7 +344,7 @@ def test_address_in_use_is_reported() -> None:
     async def scenario() -> None:
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taken:
             taken.bind(nodes[1])
-            node = Node(1, nodes, entry_type=str, settings=UDP)
+            node = Node(1, nodes, entry_type=str, settings=UDP, data_dir=":memory:")
             with pytest.raises(ConfigurationError, match="does another node run there"):
                 await node.start()
         async with running(nodes) as started:

@@ -25,9 +25,9 @@ def test_transport_mismatch_excludes_only_that_node(
 
     async def scenario() -> None:
         async with (
-            Node(1, nodes, entry_type=str, settings=UDP) as one,
-            Node(2, nodes, entry_type=str, settings=UDP),
-            Node(3, nodes, entry_type=str, settings=TCP) as other,
+            Node(1, nodes, entry_type=str, settings=UDP, data_dir=":memory:") as one,
+            Node(2, nodes, entry_type=str, settings=UDP, data_dir=":memory:"),
+            Node(3, nodes, entry_type=str, settings=TCP, data_dir=":memory:") as other,
             client_of(nodes) as client,
         ):
             await client.propose("one")
@@ -51,8 +51,8 @@ def test_mixed_transports_give_no_quorum() -> None:
 
     async def scenario() -> None:
         async with (
-            Node(1, nodes, entry_type=str, settings=UDP) as one,
-            Node(2, nodes, entry_type=str, settings=TCP) as two,
+            Node(1, nodes, entry_type=str, settings=UDP, data_dir=":memory:") as one,
+            Node(2, nodes, entry_type=str, settings=TCP, data_dir=":memory:") as two,
         ):
             await eventually("both know", lambda: peer(one, 2).refused and peer(two, 1).refused)
             for node in (one, two):
