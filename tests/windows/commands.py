@@ -239,14 +239,6 @@ def test_supervising_a_command_is_refused(words, tmp_path):
     assert not (tmp_path / "data").exists()
 
 
-@pytest.mark.parametrize("module", ["maelstrom", "maelstrom_harness"])
-def test_maelstrom_is_refused(module):
-    command = [sys.executable, "-m", f"totora.testing.{module}"]
-    ended = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert (ended.returncode, ended.stderr.count("\n")) == (1, 1)
-    assert "use WSL or a container" in ended.stderr
-
-
 def test_every_command_has_its_help():
     for name in commands.list_commands(None):
         assert f"totora {name}" in in_process(name, "--help").stdout

@@ -1,6 +1,6 @@
 """Run a node program for Maelstrom (workload `lin-kv`) under faults, and check that the results are linearizable.
 
-    python -m totora.testing.maelstrom_harness --nodes 5 --seconds 20 --rate 30 --latency-ms 10 --partition-every 5 [-- COMMAND]
+    python -m tests.maelstrom.harness --nodes 5 --seconds 20 --rate 30 --latency-ms 10 --partition-every 5 [-- COMMAND]
 
 COMMAND starts one node. Default: the node of totora.
 
@@ -26,13 +26,19 @@ from typing import Any, Final, get_args
 
 import msgspec
 
-from ..raft.system.platforms import IS_POSIX, posix_refusal
-from ..trace.history.linearizability import Verdict, check_history
-from ..trace.history.operations import Operation, dump_history
-from .maelstrom_clients import Clients
-from .maelstrom_cluster import Cluster, Distribution, NetworkFaults, ProtocolViolation, halves, isolated, ring
-
-__all__ = ["main"]
+from tests.maelstrom.clients import Clients
+from tests.maelstrom.cluster import (
+    Cluster,
+    Distribution,
+    NetworkFaults,
+    ProtocolViolation,
+    halves,
+    isolated,
+    ring,
+)
+from totora.raft.system.platforms import IS_POSIX, posix_refusal
+from totora.trace.history.linearizability import Verdict, check_history
+from totora.trace.history.operations import Operation, dump_history
 
 HISTORY: Final = "history.jsonl"
 
@@ -256,7 +262,7 @@ def _count(text: str) -> int:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        "totora.testing.maelstrom_harness",
+        "tests.maelstrom.harness",
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
@@ -314,7 +320,7 @@ def main(arguments: list[str] | None = None) -> int:
     keep = options.out is not None
     if not options.command:
         data = ("--data", str(folder / "data")) if options.kill_every else ()
-        options.command = [sys.executable, "-m", "totora.testing.maelstrom", *data]
+        options.command = [sys.executable, "-m", "tests.maelstrom.node", *data]
     try:
         history: list[Operation] = []
         try:

@@ -21,7 +21,7 @@ from typing import Any, Final, Literal, TypeAlias
 
 import msgspec
 
-from .maelstrom_messages import Lines, Packet, WriteEnd, encode_packet
+from tests.maelstrom.messages import Lines, Packet, WriteEnd, encode_packet
 
 INIT_S: Final = 10.0
 """The maximum time until a node answers `init`, as in Maelstrom."""

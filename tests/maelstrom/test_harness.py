@@ -14,17 +14,15 @@ import pytest
 
 from support.waiting import HANG_S
 from tests.machinery.programs import Program
-from totora.testing.maelstrom_clients import _interpret
-from totora.testing.maelstrom_cluster import NetworkFaults, ProtocolViolation, halves, isolated, ring
+from tests.maelstrom.clients import _interpret
+from tests.maelstrom.cluster import NetworkFaults, ProtocolViolation, halves, isolated, ring
 from totora.trace.history.linearizability import check_history
 from totora.trace.history.operations import Operation, load_history
-
-HERE: Final = Path(__file__).parent
 
 
 def harness(*words: object) -> tuple[int, str, str]:
     environment = os.environ | {"PYTHONWARNINGS": "error"}
-    with Program(["-m", "totora.testing.maelstrom_harness", *map(str, words)], environment) as program:
+    with Program(["-m", "tests.maelstrom.harness", *map(str, words)], environment) as program:
         out, err = program.communicate(timeout=2 * HANG_S)
     return program.wait(), out.decode(), err.decode()
 
@@ -55,13 +53,13 @@ def test_node_is_linearizable_under_all_faults(seed: int, tmp_path: Path) -> Non
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("program", ["wrong_reads.py", "wrong_primary.py"])
+@pytest.mark.parametrize("program", ["wrong_reads", "wrong_primary"])
 def test_seeded_bug_is_detected(program: str, tmp_path: Path) -> None:
     """Reads that ask no leader, of our own node and of one that has none. No fault of the network is needed."""
     out = tmp_path / "out"
     code, output, _ = harness(
         *("--nodes", 3, "--seconds", 8, "--rate", 150, "--latency-ms", 20, "--out", out),
-        *("--", sys.executable, HERE / program),
+        *("--", sys.executable, "-m", f"tests.maelstrom.{program}"),
     )
     assert code == 1, output
     assert "NOT linearizable: keys " in output

@@ -1,6 +1,6 @@
 """A totora node for Jepsen's Maelstrom, workload `lin-kv`: a linearizable key-value store that communicates over pipes.
 
-    python -m totora.testing.maelstrom [--data DIRECTORY] [--timeout SECONDS] [--heartbeat SECONDS]
+    python -m tests.maelstrom.node [--data DIRECTORY] [--timeout SECONDS] [--heartbeat SECONDS]
 
 The node reads messages from stdin, sends messages to stdout, and logs to stderr. Every node accepts every request. An error code
 is definite only if the request certainly had no effect. All other errors have code 0.
@@ -25,16 +25,7 @@ from typing import Any, Final, assert_never
 
 import msgspec
 
-from ..config import Settings
-from ..errors import InvalidRequest, NotAppended, RaftError
-from ..facade.node import Node
-from ..ports import Ports
-from ..raft.session.requests import Err, Result
-from ..raft.system.loops import new_event_loop
-from ..raft.system.platforms import IS_POSIX, posix_refusal
-from ..raft.system.real import real_ports
-from ..sim.workloads.key_value import Command, CompareAndSet, Get, KeyValue, Put, Value
-from .maelstrom_messages import (
+from tests.maelstrom.messages import (
     Cas,
     Code,
     Datagram,
@@ -49,9 +40,16 @@ from .maelstrom_messages import (
     canonical_json,
     encode_packet,
 )
-from .maelstrom_network import MaelstromNetwork, address_of
-
-__all__ = ["main"]
+from tests.maelstrom.network import MaelstromNetwork, address_of
+from totora.config import Settings
+from totora.errors import InvalidRequest, NotAppended, RaftError
+from totora.facade.node import Node
+from totora.ports import Ports
+from totora.raft.session.requests import Err, Result
+from totora.raft.system.loops import new_event_loop
+from totora.raft.system.platforms import IS_POSIX, posix_refusal
+from totora.raft.system.real import real_ports
+from totora.sim.workloads.key_value import Command, CompareAndSet, Get, KeyValue, Put, Value
 
 UNSENT_BYTES_MAX: Final = 4 << 20
 """The maximum size of unsent output. Above it, messages to other nodes are dropped."""
@@ -309,7 +307,7 @@ def _seconds(text: str) -> float:
 def main(arguments: list[str] | None = None) -> int:
     """Run the program and return its exit code."""
     parser = argparse.ArgumentParser(
-        "totora.testing.maelstrom", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+        "tests.maelstrom.node", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument(
         "--data",

@@ -14,7 +14,7 @@ import pytest
 
 from support.waiting import HANG_S
 from tests.machinery.programs import Program
-from totora.testing.maelstrom_messages import LINE_BYTES_MAX, Lines
+from tests.maelstrom.messages import LINE_BYTES_MAX, Lines
 
 pytestmark = pytest.mark.slow
 
@@ -61,7 +61,7 @@ class Node:
 @contextmanager
 def running(*words: str | Path) -> Generator[Node]:
     environment = os.environ | {"PYTHONWARNINGS": "error"}
-    process = Program(["-m", "totora.testing.maelstrom", *map(str, words)], environment)
+    process = Program(["-m", "tests.maelstrom.node", *map(str, words)], environment)
     with process:
         try:
             yield Node(process, data_dir=":memory:")

@@ -14,9 +14,9 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any, Final
 
-from ..trace.history.operations import Operation, Status, Value
-from .maelstrom_cluster import ProtocolViolation
-from .maelstrom_messages import DEFINITE, Code
+from tests.maelstrom.cluster import ProtocolViolation
+from tests.maelstrom.messages import DEFINITE, Code
+from totora.trace.history.operations import Operation, Status, Value
 
 TIMEOUT_S: Final = 1.0
 TIMEOUT_LATENCIES: Final = 10

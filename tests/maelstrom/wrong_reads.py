@@ -4,22 +4,19 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
+from tests.machinery import probe
+from tests.maelstrom.node import main
 from totora.facade.node import Node
 from totora.raft.session.requests import Ok, Result
 from totora.sim.workloads.key_value import Get
-from totora.testing.maelstrom import main
 
 
 def ask(self: Node[Any, Any, Any, Any], query: Get, respond: Callable[[Result[Any]], None]) -> None:
-    from tests.machinery import probe
-
     respond(Ok(probe.applier(self).local.machine.query(query)))
 
 
 if __name__ == "__main__":
-    sys.path.append(str(Path(__file__).parents[2]))  # This file is started by its path.
     Node.submit_query = ask  # type: ignore[method-assign,assignment]
     sys.exit(main())

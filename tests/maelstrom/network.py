@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from ..ports import Datagrams, Listener, StreamHandler
-from ..types import Address
+from totora.ports import Datagrams, Listener, StreamHandler
+from totora.types import Address
 
 
 class _Endpoint:
