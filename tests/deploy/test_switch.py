@@ -47,7 +47,7 @@ def test_skipped_host_serves_only_after_its_switch(desk, remedy):
         ("echo 10.0.0.10 >balancers; export FAILING='10 *'", "the balancer 10.0.0.10 has failed"),
         ("rm balancers", "no balancer is known"),
         ("echo SERVICE=state:service >>environment", "your own code"),
-        ("export FAILING='3 *--command-dir*'", "node 3 cannot restart only its web server"),
+        ("export FAILING='3 *TOTORA_COMMAND_DIR*'", "node 3 cannot restart only its web server"),
         ("export FAILING='2 *'", "host 2 is unreachable"),
     ],
 )

@@ -64,7 +64,7 @@ def running(*words: str | Path) -> Generator[Node]:
     process = Program(["-m", "tests.maelstrom.node", *map(str, words)], environment)
     with process:
         try:
-            yield Node(process, data_dir=":memory:")
+            yield Node(process)
         finally:
             process.kill()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib.util
+import json
 import multiprocessing
 import os
 import signal
@@ -21,7 +22,7 @@ from tests.machinery.sizes import sized
 from tests.mutants.example import BREAKS, BROKEN, seeded_bug
 from totora.sim import campaign as campaigns
 from totora.sim.campaign import Campaign, Result, Run, Summary, play
-from totora.sim.ledger import Failed, Ledger, Played, plan_key, read_ledger, source_hash
+from totora.sim.ledger import Failed, Ledger, Played, plan_key, source_hash
 from totora.sim.simulation import Plan, broken_property, simulate
 from totora.sim.workers import WorkerDied, Workers
 
@@ -331,10 +332,8 @@ def test_torn_ledger_line_is_ignored(tmp_path: Path) -> None:
         with Ledger(path) as ledger:
             list(Campaign(SHORT, range(2), executor=executor, ledger=ledger).run())
         assert [plan.seed for plan in executor.plans] == [1]
-        assert [outcome.seed for outcome in read_ledger(path.read_bytes().splitlines(keepends=True))] == [
-            0,
-            1,
-        ]
+        _, *results = map(json.loads, path.read_text().splitlines())
+        assert [result["seed"] for result in results] == [0, 1]
 
 
 def test_invalid_ledger_is_rejected_unchanged(tmp_path: Path) -> None:

@@ -1004,8 +1004,6 @@ def test_dry_run_finds_a_duplicate_or_says_why_it_cannot(monkeypatch):
         assert "would be a duplicate" in site.run(*words, code=1).stderr
         monkeypatch.setattr(Cluster, "holders", refused)
         assert "it is refused" in site.run(*words, code=1).stderr
-        monkeypatch.setattr(Cluster, "has_holders", False)
-        assert "indexes of Ledger.accounts were not checked" in site.run(*words).stderr
 
 
 @pytest.mark.slow

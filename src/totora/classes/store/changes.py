@@ -137,7 +137,7 @@ class QueriesWoken(_Change, tag=8):
     """A change that wakes the queries of an object that wait for a key, or all its queries if both keys are None.
 
     key: the key, if it is a text or an integer.
-    other_key: a UUID as bytes, or a tuple as a list. Release 0.5.0 ignores this field, and wakes all queries.
+    other_key: a UUID as bytes, or a tuple as a list.
     """
 
     owner: str
@@ -188,7 +188,7 @@ class KeyUsed(_Change, tag=9):
 
     is_new: True if the nodes must keep the outcome of the call. False for a retry, which was not executed and gets the
         kept outcome.
-    result_id: identifies the leader's type of the result. It is empty if the leader runs release 0.5.0.
+    result_id: identifies the leader's type of the result. It is empty in the entries of release 0.5.0.
     result_type: the encoded schema of that type. It is sent only when the leader first uses the type, or the caller has
         another one.
     """

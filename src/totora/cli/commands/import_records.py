@@ -135,8 +135,7 @@ async def _write(work: Import) -> None:
     try:
         await work.write(lambda done: progress(step, done))
     except VersionTooNew as error:
-        why = f"an import needs totora 0.4.0 in force on all members: {error}" if error.library else error.why
-        raise Failed(why) from error
+        raise Failed(error.why) from error
 
 
 def _account(work: Import) -> str:

@@ -218,7 +218,7 @@ def _row(id: NodeId, address: Address, status: NodeStatus | RaftError) -> dict[s
 
 
 def _version(id: NodeId, found: Statuses) -> str:
-    """Return the version of the program of a node. Earlier releases of totora tell it only to their peers."""
+    """Return the version of the program of a node. If it has not answered, its peers may know that."""
     status = found[id]
     if isinstance(status, NodeStatus) and status.upgrade is not None:
         return str(status.upgrade.version or "")

@@ -136,7 +136,7 @@ def _first_start(flags: Flags, tls: ssl.SSLContext | None, *, is_new: bool) -> I
 
     The ID is stored for good. So if the cluster runs already, it decides the ID, whatever --initial-cluster-state says.
     """
-    # While members run an earlier release, `member add` answers with only one of the URLs that it was given.
+    # A running cluster may list a member with only one of its URLs, for example after `totora members add`.
     own = _require_listed(flags, all if is_new else any)
     others = list(dict.fromkeys(url.address for _, url in _listed(flags) if url not in own))
     if is_new:

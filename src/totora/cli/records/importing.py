@@ -4,8 +4,7 @@ An exported line has a hash of the cluster's ID. It tells a record that was dele
 another cluster never had.
 
 For a unique index, the client asks which rows hold the values that it wants. It writes each row after those that give
-up its values. Up to 1,000 rows that exchange values go into one entry. Nodes before 0.7.0 lack that query, so the
-client warns that it has not checked them.
+up its values. Up to 1,000 rows that exchange values go into one entry.
 """
 
 from __future__ import annotations

@@ -35,8 +35,7 @@ class ServerWatch:
     restarts: start the command again when it ends. The node outlives it, so a broken release costs the cluster no
         voter.
     restart_drain_s: after SIGURG, the host is unready for this time, and then the command restarts. With None, that
-        signal is ignored. SIGURG is used because the usual signals belong to the command, and because it does not end
-        an earlier release of totora.
+        signal is ignored. SIGURG is used because the usual signals belong to the command.
     """
 
     def __init__(

@@ -69,8 +69,5 @@ class PythonCalls:
         except RaftError as error:
             settle(command, error)
             return
-        # A node of release 0.2.0 answers with an error, because it does not know this query. The quota then stays as it
-        # is.
-        if not answer.code:
-            self._sender.quota_bytes = decode(StatusResponse, answer.body).db_size_quota
+        self._sender.quota_bytes = decode(StatusResponse, answer.body).db_size_quota
         self._read_again_ns = self.caller.clock.now_ns() + QUOTA_AGE_NS

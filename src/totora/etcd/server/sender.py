@@ -151,10 +151,7 @@ class Sender:
     # -- reads of single keys
 
     def read_key(self, request: bytes, user: User) -> Pending:
-        """Prepare the read of a single key, which is faster than `query` because such reads are batched.
-
-        Only a node may use this, because a client may reach a node of an earlier release.
-        """
+        """Prepare the read of a single key, which is faster than `query` because such reads are batched."""
         read = _KeyRead(self, partial(self._store.read_as_user, *user, "range"), request, self.small)
         read.arguments = user.name, user.login, request
         return read

@@ -1,7 +1,7 @@
 """Limits for the result of a request, and for the size of the store after it.
 
 A request begins with its limits, so all replicas decide the same, whatever their settings are. They are a
-protobuf field with an unused number, which release 0.2.0 ignores.
+protobuf field with an unused number.
 """
 
 from __future__ import annotations

@@ -30,7 +30,7 @@ class User(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     password: a text from which the server can check the password; None: the user has none.
     roles: the names of its roles, in order.
     since: the revision of the rights at which the password was set, or users were disabled. Earlier logins are invalid.
-    tokens: the digests of its latest tokens. Release 0.2.0 ignores this field in snapshots.
+    tokens: the digests of its latest tokens.
     """
 
     password: str | None

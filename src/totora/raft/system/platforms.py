@@ -28,7 +28,7 @@ def processor() -> str:
 
 
 def processors_differ(one: str, other: str) -> bool:
-    """Whether two results of `processor` are known to differ. Releases before 0.13.0 do not name theirs."""
+    """Whether two results of `processor` are known to differ. An empty one is unknown."""
     return bool(one and other) and one != other
 
 

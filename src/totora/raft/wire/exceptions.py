@@ -51,8 +51,8 @@ class Raised(msgspec.Struct, frozen=True, array_like=True):
     kind: the class of the exception, as `module:name`; "": the entry was not a valid command.
     text: the message for users.
     arguments: the encoded `args`; None: they cannot be encoded.
-    fields: the encoded attributes; None: they are not plain data, or the node runs release 0.1.0.
-    typed: both with their types (`_tagged`); None: all are plain, or the node runs a release before 0.3.0.
+    fields: the encoded attributes; None: they are not plain data.
+    typed: both with their types (`_tagged`); None: all are plain.
     frames: the innermost lines of the user's code in the traceback, with a digest of each file (`source_lines`).
     """
 

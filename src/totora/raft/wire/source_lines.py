@@ -3,7 +3,7 @@
     File "shop/stock.py", line 19, in take [source 9f3c51d2a07b44e1]
 
 The receiver shows a line if a module that it has imported has the same digest. So no message can choose another file.
-Releases before 0.5.0 show the text as it is. Like `traceback`, this module reads source only through `linecache`.
+Like `traceback`, this module reads source only through `linecache`.
 """
 
 from __future__ import annotations

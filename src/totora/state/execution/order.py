@@ -6,8 +6,7 @@ Clients take turns (docs/design/execution.md). Each client that has waiting prop
     paused -> resume -> in line;  paused -> take_absent -> forgotten
 
 A client confirms a part of a divided proposal by proposing the rest again, once that is its oldest proposal. It is paused
-after two unconfirmed parts, because it has reserved only two batches in the session table. Clients of 0.5.0 do not know
-parts, so their turns end only between proposals.
+after two unconfirmed parts, because it has reserved only two batches in the session table.
 
 A proposal is divided at the end of a turn, or when its finished calls have waited for the others for 50 to 600 ms,
 depending on the number of calls. The finished calls become a batch, and the client proposes the rest again.

@@ -90,7 +90,7 @@ class Waiting:
     def last_attempts(self, group: Iterable[Work]) -> list[Proposed]:
         """Return the latest attempt of each client's last waiting proposal.
 
-        Clients that are too old to understand the leader's progress messages are left out.
+        Proposals without `is_divisible` are left out, because their senders expect no messages about progress.
         """
         attempts = map(self.last_attempt, self.unappended(group))
         by_client = {each.session & HOLDER_MASK: each for each in attempts if each.is_divisible}

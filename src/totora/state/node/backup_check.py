@@ -133,7 +133,7 @@ class BackupCheck:
         report = reports.latest.get(peer)
         if report is None or report is self._old_reports.get(peer):
             return None
-        # A report without `data` comes from release 0.7.0, which may report agreement without having compared anything.
+        # A report without `data` comes from a member whose state is in memory, so it has no such data to compare.
         if report.is_quarantined or report.data is None:
             return Agreement.UNCOMPARED
         if self.is_halted:

@@ -71,7 +71,7 @@ class MajorityJudge:
         self.pending_difference = ""
         self.dispute = ""
         self._legacy_difference = ""
-        """How this node differs from a leader whose release is too old to decide differences by a majority."""
+        """How this node differs from the checksums in an entry before `Rule.MARKS`, which no majority can judge."""
         self.state_view: StateView | None = None
         self.recheck_index: LogIndex = self._progress.restored_index + 1 if checkpoints.is_disputed else 0
         self._stage: _Settled | _Recording | _Restarted = _Settled()
