@@ -90,6 +90,7 @@ class InMemory:
 
 
 class Stored:
+    is_storage_failure = None
     index = 0
 
     def applied_index(self) -> int:

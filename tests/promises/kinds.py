@@ -80,6 +80,8 @@ SKIP_NUMBERS = """
 
 STORED = """
 class Account:
+    is_storage_failure = None
+
     def open(self, directory):
         self.db = sqlite3.connect(directory / "account.db", isolation_level=None)
         self.db.executescript("PRAGMA synchronous = OFF; CREATE TABLE IF NOT EXISTS account (id PRIMARY KEY, at, cents)")

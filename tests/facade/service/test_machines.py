@@ -45,6 +45,7 @@ class InMemory:
 
 
 class WithOwnFiles(InMemory):
+    is_storage_failure = None
     index = 0
 
     def applied_index(self):

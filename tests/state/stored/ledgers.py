@@ -20,6 +20,8 @@ from totora.sim.env.disk import MemoryDisk
 class Ledger:
     """Adds a row for each name, and returns their number. calls: what it was asked to do since its start."""
 
+    is_storage_failure = None
+
     def __init__(self):
         self.calls = []
 
@@ -76,6 +78,8 @@ class SavedLedger(Ledger):
 
 
 class FullLedger(SavedLedger):
+    has_savepoints = True
+
     def open(self, directory):
         super().open(directory)
         self.db.executescript(

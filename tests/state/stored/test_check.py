@@ -184,6 +184,8 @@ def test_check_that_could_find_nothing_is_refused():
 
 def test_machine_without_open_gets_its_directory_from_a_function():
     class Count:
+        is_storage_failure = None
+
         def __init__(self, directory=None):
             self.path = directory and directory / "count"
 
@@ -211,6 +213,8 @@ def test_machine_without_open_gets_its_directory_from_a_function():
 @pytest.mark.parametrize("is_absolute", [False, True])
 def test_symbolic_link_to_a_directory_survives_a_crash(is_absolute):
     class Generations:
+        is_storage_failure = None
+
         def open(self, directory):
             self.directory = directory
 
@@ -260,7 +264,11 @@ def test_engine_that_ends_the_transaction_is_found_by_a_command_that_fails_insid
     class Transacting(EndsTransaction):
         transaction = Ledger.writing
 
-    check_stored_machine(Transacting, ["a", "bad", "b"], [None])
+    class Sharing(Transacting):
+        has_savepoints = True
+
+    check_stored_machine(Sharing, ["a", "bad", "b"], [None])
     with pytest.raises(AssertionError, match="must see the earlier ones of its transaction"):
-        check_stored_machine(Transacting, ["a", "a", "b"], [None])
+        check_stored_machine(Sharing, ["a", "a", "b"], [None])
+    check_stored_machine(Transacting, ["a", "a", "b"], [None])
     check_stored_machine(EndsTransaction, ["a", "a", "b"], [None])

@@ -93,6 +93,8 @@ def test_check_of_an_upgrade_reports_commands_that_an_edited_program_executes_ag
 
 def test_check_of_an_upgrade_refuses_a_machine_with_its_own_files(tmp_path):
     class Live:
+        is_storage_failure = None
+
         def applied_index(self):
             raise AssertionError("it is not used")
 
@@ -116,6 +118,8 @@ def test_check_of_an_upgrade_refuses_a_machine_with_its_own_files(tmp_path):
             {"keep_results": FullLedger.keep_results, "kept_results": FullLedger.kept_results},
             "needs transaction",
         ),
+        ({"has_savepoints": lambda self: False}, "has_savepoints must be True or False"),
+        ({"is_storage_failure": False}, r"calls is_storage_failure\(error\)"),
         ({"applied_index": 0}, r"give it a method applied_index\(\)"),
     ],
 )

@@ -17,6 +17,7 @@ NAMES = list("abcdef")
 class Names:
     """Restores row by row, beginning with the index. interrupt: is called once, in the middle of a restore."""
 
+    is_storage_failure = None
     interrupt = None
     restore_count = 0
 

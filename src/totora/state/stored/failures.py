@@ -1,4 +1,4 @@
-"""Tells the failures of a machine's storage from the errors of its commands, if the machine does not (`stored.JudgesErrors`)."""
+"""Tells the failures of a machine's storage from the errors of its commands, if its `is_storage_failure` is None."""
 
 from __future__ import annotations
 

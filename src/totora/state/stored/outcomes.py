@@ -76,6 +76,11 @@ class BatchOutcomes:
         self._replaced[position] = _Replaced(error, digest[0])
         return error
 
+    def last_result(self) -> Results:
+        """Encode the latest outcome alone, as it is kept for repeated requests."""
+        replaced = self._replaced.get(len(self._returned) - 1)
+        return encode_outcomes([self._returned[-1] if replaced is None else replaced.error], self._rules)[0]
+
     def finish(self) -> Executed:
         kept = self._returned.copy()
         for position, replaced in self._replaced.items():

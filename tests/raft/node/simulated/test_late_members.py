@@ -15,6 +15,8 @@ pytestmark = pytest.mark.slow
 class Jobs:
     """A stored machine whose commands take time only on new members."""
 
+    is_storage_failure = None
+
     def __init__(self):
         self.count = self.index = 0
         self.spend = lambda ns: None
