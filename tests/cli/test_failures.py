@@ -14,6 +14,7 @@ from support.waiting import run
 from tests.cli.shell import Cluster, Ended, running_cluster, started, totora
 from tests.machinery.nodes import QUICK
 from totora import Node, Settings
+from totora.types import format_address
 
 pytestmark = pytest.mark.slow
 
@@ -71,7 +72,12 @@ def leaderless(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         cluster.abandon()
 
 
-QUORUM = "no quorum: 1 of 3 voters reachable from node 1, nodes 2, 3 are not"
+def no_quorum(cluster: Cluster) -> str:
+    absent = " and ".join(f"node {id} at {format_address(cluster.addresses[id])}" for id in (2, 3))
+    return (
+        "no quorum: 1 of 3 voters reachable from node 1, nodes 2, 3 are not; "
+        f"a new cluster needs all listed nodes: start {absent}, or check the network"
+    )
 
 
 def test_append_without_leader(leaderless: Cluster) -> None:
@@ -79,7 +85,7 @@ def test_append_without_leader(leaderless: Cluster) -> None:
     (summary,) = ended.objects
     assert summary["appended"] == 0
     assert ended.failed() == (
-        f"totora append: lines 1 to 2: no answer in time: there is no leader: {QUORUM}; nothing was appended"
+        f"totora append: lines 1 to 2: no answer in time: there is no leader: {no_quorum(leaderless)}; nothing was appended"
         + (f", the outcome of {summary['unknown']} more is unknown" if summary["unknown"] else "")
     )
 
@@ -87,21 +93,25 @@ def test_append_without_leader(leaderless: Cluster) -> None:
 def test_log_without_leader(leaderless: Cluster) -> None:
     ended = leaderless("log", "--timeout", "0.5")
     assert ended.out == ""
-    assert ended.failed() == f"totora log: no answer in time: there is no leader: {QUORUM}"
+    assert ended.failed() == f"totora log: no answer in time: there is no leader: {no_quorum(leaderless)}"
 
 
 def test_status_explains_missing_leader(leaderless: Cluster) -> None:
     """The command succeeds, because a node answers."""
     ended = leaderless("status")
     assert (ended.code, ended.err) == (0, "")
-    assert ended.lines[-3:] == ["there is no leader", "nodes 2, 3: connection refused", f"node 1: {QUORUM}"]
+    assert ended.lines[-3:] == [
+        "there is no leader",
+        "nodes 2, 3: connection refused",
+        f"node 1: {no_quorum(leaderless)}",
+    ]
     first, *others = leaderless("status", "--json").objects
-    assert (first["leader"], first["why"]) == (None, QUORUM)
+    assert (first["leader"], first["why"]) == (None, no_quorum(leaderless))
     assert {node["error"] for node in others} == {"connection refused"}
 
 
 def test_append_resumes_after_election(tmp_path: Path) -> None:
-    """The lines wait while only one of three nodes runs, until another one starts."""
+    """The lines wait while only one of three nodes runs, until the others start."""
     cluster = Cluster(tmp_path, long_timeouts=False)
 
     def late() -> Ended:
@@ -111,7 +121,7 @@ def test_append_resumes_after_election(tmp_path: Path) -> None:
         appending = asyncio.ensure_future(asyncio.to_thread(late))
         cluster.start(1)
         await asyncio.to_thread(cluster.wait_until, 1, "became_pre_candidate")
-        cluster.start(2)
+        cluster.start(2, 3)
         return await appending
 
     try:

@@ -109,6 +109,7 @@ def has_files(folder):
 
 @pytest.mark.parametrize("state", ["new", "existing"])
 @pytest.mark.parametrize("kind", ["founder", "founder after a change", "added"])
+@pytest.mark.usefixtures("founded_by_a_majority")
 def test_member_joins_once_with_each_state(kind, state):
     """The name of an added member comes first, so that the order of names gives the ID of another one."""
 

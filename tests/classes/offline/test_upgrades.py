@@ -146,6 +146,7 @@ RATE = {"object": "Ledger", "attribute": "rates", "key": "euro", "value": 2}
     ("third", "refusal"),
     [(first, "the members have different attributes"), (None, "node 3 does not answer"), (with_rates, None)],
 )
+@pytest.mark.usefixtures("founded_by_a_majority")
 def test_an_import_into_an_unused_attribute_needs_it_on_all_members(tmp_path, third, refusal):
     nodes, settings = free_addresses(3), Settings(request_timeout_s=HANG_S)
     with ExitStack() as stack:

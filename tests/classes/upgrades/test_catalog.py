@@ -121,6 +121,7 @@ def test_difference_from_before_the_catalog_is_reported():
 
 
 @pytest.mark.parametrize("hold", [False, True])
+@pytest.mark.usefixtures("founded_by_a_majority")
 def test_new_cluster_has_its_catalog_before_its_first_command_and_its_last_member(hold):
     async def scenario(world):
         await cluster.start(OLD, 1, 2, hold=hold)

@@ -382,6 +382,7 @@ def objects():
 
 @pytest.mark.parametrize("hold", [False, True])
 @pytest.mark.parametrize("baseline", ["", ", Baseline(2)"])
+@pytest.mark.usefixtures("founded_by_a_majority")
 def test_new_cluster_runs_its_migrations_once_without_waiting_for_all_members(hold, baseline):
     source = THIRD.replace("Removed(2, old)", f"Removed(2, old){baseline}")
 

@@ -141,6 +141,7 @@ def repairs(situation, old, new):
 
 @pytest.mark.parametrize("situation", [miss_commands, miss_a_release, join])
 @pytest.mark.parametrize("name", CASES)
+@pytest.mark.usefixtures("founded_by_a_majority")
 def test_node_takes_the_acknowledged_state(name, situation):
     hint, *bodies = CASES[name]
     old, new = (SOURCE.format(hint=hint, body=body) for body in bodies)
@@ -234,6 +235,7 @@ def test_mark_does_not_cancel_the_copy_of_the_own_state():
     assert copy.partition(".")[2] == "replaced", "later deploys may displace it"
 
 
+@pytest.mark.usefixtures("founded_by_a_majority")
 def test_other_results_of_idempotency_keys_need_no_download():
     old = SOURCE.format(hint="list[int]", body="return Row({})").replace(
         "cents: int) -> None", "cents: int) -> Row", 1

@@ -12,6 +12,7 @@ from totora.raft.core.state import State
 from totora.raft.core.summary import LogSummary
 from totora.raft.links.tcp import Links
 from totora.raft.node.founding import Founding
+from totora.raft.node.node_links import NodeLinks
 from totora.raft.wire import handshake
 
 __all__ = ["BUGS"]
@@ -280,9 +281,23 @@ BUGS: Final = (
         "founded_before_the_answers",
         "An empty node waits for the answers of the listed nodes before it founds a cluster.",
         "design/members.md",
-        [(Founding.start, "+ ANSWER_WAIT_NS", "")],
+        [(Founding.received, "if self._awaited:", "if False:")],
         violates=["One Cluster"],
         tests=["test_edited_list_starts_no_second_cluster"],
+    ),
+    Bug(
+        "stopped_node_taken_for_an_empty_one",
+        "A listed node that is down may have a cluster, so an empty node waits for it.",
+        "totora 0.17.0",
+        [
+            (
+                NodeLinks.unreachable,
+                "if peer in self",
+                "self.founding.answered(peer, None)\n    if peer in self",
+            )
+        ],
+        violates=["One Cluster"],
+        tests=["test_cluster_begins_only_with_all_listed_nodes"],
     ),
     Bug(
         "learner_gives_no_vote",

@@ -144,6 +144,7 @@ UNANSWERED: Final = (
     ],
     ids=lambda value: value if value.startswith(("an", "no", "pl", "tls a")) else "",
 )
+@pytest.mark.usefixtures("founded_by_a_majority")
 def test_wrong_certificate_excludes_only_that_node(
     kind: str,
     at_the_others: str,

@@ -236,6 +236,7 @@ def test_backup_restarts_are_limited(tmp_path: Path, monkeypatch: pytest.MonkeyP
     run(scenario())
 
 
+@pytest.mark.usefixtures("founded_by_a_majority")
 def test_backup_skips_unreachable_node(tmp_path: Path) -> None:
     """If no node answers, the backup fails and leaves no file."""
     nodes = free_addresses(3)

@@ -77,6 +77,7 @@ def streams(node: Node[Any]) -> list[Stream]:
 
 
 @LOOPS
+@pytest.mark.usefixtures("founded_by_a_majority")
 def test_stop_responds_before_closing_stream(uvloop: bool) -> None:
     """The response says that the outcome is not known, so that the client asks another node."""
     nodes = free_addresses(3)

@@ -7,8 +7,9 @@ from collections.abc import Set as AbstractSet
 from typing import Final
 
 from ...reasons import Explanation, Reason
-from ...types import BEHIND, NodeId
+from ...types import BEHIND, NodeId, format_address
 from ...version_numbers import program_of
+from ..core.configuration import Member
 from ..core.quorum import has_quorum
 from ..core.raft import Raft
 from ..core.roles import Candidate, Leader, PreCandidate
@@ -56,10 +57,9 @@ def _explain_cluster(
             why += (
                 f"; the voters are changing from {old} to {new}, and meanwhile a majority of each is needed"
             )
-        if refused := sorted((voters - reachable) & refusals.keys()):
-            outcome = "has failed" if refusals[refused[0]].means(Reason.NOT_IN_DNS) else "was refused"
-            why += f"; a connection to node {refused[0]} {outcome}: {refusals[refused[0]].text}"
-        return Explanation(why)
+        return Explanation("; ".join([why, *_obstacles(raft, voters - reachable, refusals)]))
+    if _absent_founders(raft, voters - reachable):
+        return Explanation("; ".join(_obstacles(raft, voters - reachable, refusals)))
     match raft.role:
         case Leader() as leader if raft.commit_index < leader.first_index:
             return Explanation(
@@ -94,6 +94,29 @@ def _explain_cluster(
             return Explanation(f"node {raft.leader_id} leads but cannot be reached from node {raft.id}")
         case _:
             return None
+
+
+def _absent_founders(raft: Raft, unlinked: AbstractSet[NodeId]) -> list[Member]:
+    """Return those of these nodes for which a new cluster waits (`raft.node.founding`)."""
+    members = () if raft.log.last_index else raft.configuration.members
+    return [member for member in members if member.id in unlinked and member.store_id is None]
+
+
+def _obstacles(
+    raft: Raft, unlinked: AbstractSet[NodeId], refusals: Mapping[NodeId, Explanation]
+) -> Iterator[str]:
+    """Say what an operator must do about the voters to which this node has no link."""
+    if absent := _absent_founders(raft, unlinked):
+        # A name that DNS lacks may only be a stopped container.
+        running = {id for id, refusal in refusals.items() if not refusal.means(Reason.NOT_IN_DNS)}
+        silent = [
+            f"node {each.id} at {format_address(each.address)}" for each in absent if each.id not in running
+        ]
+        remedy = f": start {' and '.join(silent)}, or check the network" if silent else ""
+        yield f"a new cluster needs all listed nodes{remedy}"
+    if refused := sorted(unlinked & refusals.keys()):
+        outcome = "has failed" if refusals[refused[0]].means(Reason.NOT_IN_DNS) else "was refused"
+        yield f"a connection to node {refused[0]} {outcome}: {refusals[refused[0]].text}"
 
 
 def explain_version(raft: Raft) -> Explanation:

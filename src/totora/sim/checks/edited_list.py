@@ -21,8 +21,7 @@ RESTARTS: Final = 2
 class EditedList:
     """A simulated run in which the list of nodes is edited so that empty nodes are its majority.
 
-    The seed chooses the lists, the network delays and the restarts. Whenever an empty node starts, a listed member can
-    answer it, because totora promises nothing otherwise.
+    The seed chooses the lists, the network delays, the restarts, and whether the listed members are down at first.
     """
 
     def __init__(self, seed: int, settings: Settings) -> None:
@@ -48,9 +47,14 @@ class EditedList:
             delay_ns = between(self._rng, 1, world.settings.election_min_ns // 8)
             world.network.set_distance(member.name, host.name, delay_ns)
             world.network.set_distance(host.name, member.name, delay_ns)
+        down = pick(self._rng, ([], kept))
+        for host in down:
+            host.kill()
         for host in empty:
             await host.start()
         await self._check_waiting(empty)
+        for host in down:
+            await host.start()
         for _ in range(RESTARTS):
             host = pick(self._rng, kept + empty)
             host.kill()

@@ -17,6 +17,7 @@ from totora import Node, NodeStatus, OutcomeUnknown, Unavailable
 TCP = dataclasses.replace(UDP, transport="tcp")
 
 
+@pytest.mark.usefixtures("founded_by_a_majority")
 def test_transport_mismatch_excludes_only_that_node(
     caplog: pytest.LogCaptureFixture,
 ) -> None:

@@ -28,7 +28,7 @@ from totora.raft.wire.handshake import Hello, Refusal, hash_of_list
 from totora.raft.wire.json_datagrams import DATAGRAM_BYTES_MAX, decode_datagram, encode_datagram
 from totora.types import NodeId
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("founded_by_a_majority")]
 
 COUNT: Final = sized(small=1_000, large=10_000)
 AT_A_TIME: Final = 50

@@ -1,6 +1,7 @@
-"""An edited list of nodes starts no second cluster, and a new cluster still starts without a minority."""
+"""A new cluster begins only when every listed node has said that it has none."""
 
 import pytest
+from msgspec.structs import replace
 
 from totora import Settings, Unavailable
 from totora.offline.rescue import rescue
@@ -36,7 +37,7 @@ async def check_waiting(world):
     for id in 2, 3:
         await start(world, id, [1, 2, 3])
     await world.sleep(3 * world.settings.election_max_s)
-    with pytest.raises(Unavailable, match=r"node 1 has a cluster .* join=True"):
+    with pytest.raises(Unavailable, match=r"node 1 has a cluster .* (join=True|add it again)"):
         await world.hosts[2].running.propose("lost")
 
 
@@ -61,10 +62,12 @@ def test_nodes_of_a_longer_list_say_how_to_join(settings):
 @pytest.mark.slow
 def test_node_that_was_first_started_alone_says_how_to_join_the_others(settings):
     async def scenario(world):
+        first, *_ = [await start(world, id, [1, 2, 3]) for id in (1, 2, 3)]
+        await first.propose("real data", timeout_s=30)
+        await world.hosts[3].stop()
+        world.hosts[3].wipe()
         await (await start(world, 3, [3])).read_index(timeout_s=30)
         await world.hosts[3].stop()
-        first, _ = [await start(world, id, [1, 2, 3]) for id in (1, 2)]
-        await first.propose("real data", timeout_s=30)
         await start(world, 3, [1, 2, 3])
         (fields,) = logged(world, "listed_not_members")
         advice = message_of("listed_not_members", fields)
@@ -205,24 +208,75 @@ def test_cluster_begins_when_the_other_one_is_deleted(settings):
     World(1, settings=settings).run(scenario)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("minority", ["down", "silent", "empty with another list"])
-def test_cluster_begins_without_a_minority(settings, minority):
+@pytest.mark.parametrize("absence", ["down", "silent"])
+def test_cluster_begins_only_with_all_listed_nodes(settings, absence):
     async def scenario(world):
-        if minority == "silent":
+        if absence == "silent":
             world.isolate(1)
-        elif minority != "down":
-            await start(world, 1, [1, 2])
-        await start(world, 2, [1, 2, 3])
-        entry = await (await start(world, 3, [1, 2, 3])).propose("hello")
+        second, third = [await start(world, id, [1, 2, 3]) for id in (2, 3)]
+        with pytest.raises(Unavailable, match="needs all listed nodes: start node 1 at"):
+            await third.propose("early", timeout_s=20)
+        assert [each["why"] for each in logged(world, "not_founding")] == [second.status().why] * 2
         world.heal()
-        await world.hosts[1].stop()
-        world.hosts[1].wipe()
-        late = await world.hosts[1].start()
-        assert await late.read_index(timeout_s=30) >= entry.index
-        assert logged(world, "not_founding") == logged(world, "listed_not_members") == []
+        await start(world, 1, [1, 2, 3])
+        await third.propose("first", timeout_s=30)
+        await world.stop_all()
+        second, third = [await start(world, id, [1, 2, 3]) for id in (2, 3)]
+        await third.propose("later", timeout_s=30)
+        assert [entry.value async for entry in second.entries()] == ["first", "later"]
 
     World(1, settings=settings).run(scenario)
+
+
+@pytest.mark.slow
+def test_cluster_begins_although_an_empty_node_has_another_list(settings):
+    async def scenario(world):
+        await start(world, 1, [1, 2])
+        await start(world, 2, [1, 2, 3])
+        await (await start(world, 3, [1, 2, 3])).propose("hello")
+        assert logged(world, "not_founding") == []
+
+    World(1, settings=settings).run(scenario)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("survivor", ["down", "running", "running 0.17.0"])
+def test_majority_that_has_lost_its_directories_starts_no_second_cluster(settings, survivor, monkeypatch):
+    def as_earlier_release(*arguments):
+        answer = check_hello(*arguments)
+        return replace(answer, has_cluster=False) if isinstance(answer, Refusal) else answer
+
+    async def scenario(world):
+        await world.start_all()
+        await world.hosts[1].running.propose("hello")
+        await world.sleep(1)
+        await world.stop_all()
+        if survivor != "down":
+            await world.hosts[1].start()
+        for id in 2, 3:
+            world.hosts[id].wipe()
+            await world.hosts[id].start()
+        with pytest.raises(
+            Unavailable, match="start node 1" if survivor == "down" else "another data directory"
+        ):
+            await world.hosts[2].running.propose("lost", timeout_s=20)
+
+    if survivor == "running 0.17.0":
+        monkeypatch.setattr(tcp, "check_hello", as_earlier_release)
+        monkeypatch.setattr(udp, "check_hello", as_earlier_release)
+    World(1, settings=settings).run(scenario)
+
+
+@pytest.mark.slow
+def test_other_node_at_a_listed_address_does_not_answer_for_the_listed_one(settings):
+    async def scenario(world):
+        await start(world, 4, [4, 5])
+        world.nodes = {1: world.addresses[4], 2: world.addresses[2], 3: world.addresses[3]}
+        _, third = [await world.hosts[id].start() for id in (2, 3)]
+        with pytest.raises(Unavailable, match="needs all listed nodes"):
+            await third.propose("lost", timeout_s=20)
+
+    World(1, size=5, settings=settings).run(scenario)
 
 
 @pytest.mark.slow

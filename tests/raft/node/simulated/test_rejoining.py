@@ -44,6 +44,7 @@ async def restart_while_joining(world, host):
 @pytest.mark.parametrize("snapshot_bytes", [None, 1_500])
 @pytest.mark.parametrize("was_recorded", [False, True])
 @pytest.mark.parametrize("how", ["recover", "recover, recover", "remove"])
+@pytest.mark.usefixtures("founded_by_a_majority")
 def test_lost_node_rejoins(how, was_recorded, snapshot_bytes, restarts, monkeypatch):
     monkeypatch.setattr(replication, "APPEND_BYTES_MAX", 1)
     monkeypatch.setattr(Settings, "in_flight_limit_bytes", 1)

@@ -194,6 +194,7 @@ def test_without_a_majority_requests_wait_and_are_unavailable() -> None:
         waiting = world.hosts[1].running.propose("late", timeout_s=60)
         await world.sleep(20)
         await world.hosts[2].start()
+        await world.hosts[3].start()
         await waiting
         assert await values(world.hosts[2]) == ["late"]
         await world.stop_all()
