@@ -291,7 +291,7 @@ def test_7_snapshot_is_offered_once_despite_appends(
 def test_7_log_is_kept_for_a_follower_that_receives_a_snapshot() -> None:
     """The follower needs the entries after the snapshot next (consul#9609, etcd#2698).
 
-    They are kept as long as it requests further chunks of the snapshot.
+    They are kept as long as it reports that its download advances.
     """
     c = left_behind()
     c.deliver()
@@ -301,6 +301,7 @@ def test_7_log_is_kept_for_a_follower_that_receives_a_snapshot() -> None:
         c.advance(timeout_ms / 2)
         call = RequestChunk(n, wanted, 100 * n, 100)
         assert c.step(1, ev.ChunkRequested(3, call)) == [fx.SendChunk(3, call)]
+        c.step(1, ev.ChunkRequested(3, RequestChunk(n, wanted, 1 + n, 0)))
         fill(c)
         c.take_snapshot(1)
         assert c.nodes[1].log.base_index <= wanted.last_included_index
@@ -317,8 +318,7 @@ def test_7_log_is_kept_for_a_follower_that_receives_a_snapshot() -> None:
         pytest.param(lambda n: [(0, 100), (1 + n, 0)], True, id="its steps advance"),
         pytest.param(lambda n: [(0, 100), (1, 0)], False, id="it receives nothing"),
         pytest.param(lambda n: [(1, 0)], False, id="it writes nothing"),
-        pytest.param(lambda n: [(0, 0)], True, id="0.11.0 verifies"),
-        pytest.param(lambda n: [(0, 100), (0, 0)], True, id="0.11.0 may receive slowly"),
+        pytest.param(lambda n: [(0, 100)], False, id="it only repeats a request"),
     ],
 )
 def test_7_log_is_kept_only_while_a_download_advances(requests, is_kept) -> None:
