@@ -138,7 +138,7 @@ def test_handover_requires_quorum_without_leader(cluster: Cluster) -> None:
 
 def test_pending_transfer_is_explained(cluster: Cluster) -> None:
     ask(cluster, 1, 2)
-    assert cluster.engine(1)._why_waiting() == "node 1 is handing over to node 2"
+    assert cluster.engine(1).why_waiting() == "node 1 is handing over to node 2"
 
 
 @pytest.mark.parametrize(
