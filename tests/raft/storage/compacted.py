@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from tests.raft.storage.directory import SEGMENT_BYTES, WatchedDisk
 from tests.raft.storage.model import CONFIGURATION, STORE_ID, Model, batch, check_summary
-from totora.ports import Disk, Random
+from totora.ports import Disk
 from totora.raft.core.batch import Batch
 from totora.raft.core.effects import Base, HardState, Persist
 from totora.raft.core.log import Recovered
@@ -15,6 +15,7 @@ from totora.raft.storage.memory import MemoryDisk as VolatileDisk
 from totora.raft.storage.snapshots import SnapshotFiles
 from totora.raft.storage.wal import WriteAheadLog
 from totora.sim.env.disk import MemoryDisk
+from totora.types import Random
 
 PARTS = (b"a" * 3_000, b"b", bytes(range(256)) * 9)
 """The state of a state machine, in parts."""

@@ -15,8 +15,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, NamedTuple, TypeAlias
 
-from ...ports import Random
 from ...raft.system.files import read_locked_file
+from ...types import Random
 from .sampling import pick
 
 

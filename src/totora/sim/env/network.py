@@ -17,10 +17,10 @@ from itertools import product
 from typing import Any, Final, TypeAlias
 
 from ...errors import ProtocolError
-from ...ports import Datagrams, Listener, Random, Stream, StreamHandler
+from ...ports import Datagrams, Listener, Stream, StreamHandler
 from ...raft.wire.frames import HANDSHAKE_BYTES_MAX, FrameReader
 from ...raft.wire.handshake import decode_hello
-from ...types import Address
+from ...types import Address, Random
 from .clock import VirtualLoop
 from .gate import Gate
 from .sampling import between

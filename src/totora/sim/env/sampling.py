@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TypeVar
 
-from ...ports import Random
+from ...types import Random
 
 T = TypeVar("T")
 

@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, TypeAlias, TypeVar
 
-from ...ports import Random
+from ...types import Random
 from .clock import VirtualLoop
 from .gate import Gate
 from .sampling import between
