@@ -26,6 +26,7 @@ from totora.raft.wire import codec
 from totora.raft.wire.codec import WireMessage
 from totora.raft.wire.frames import FRAME_BYTES_MAX, FrameReader
 from totora.raft.wire.handshake import Hello, Refusal, Welcome, decode_answer, encode_handshake
+from totora.rules import RULES
 
 __all__ = ["HANDSHAKE_S", "Host", "Stranger", "hello", "node_alone"]
 
@@ -110,7 +111,7 @@ class Stranger:
 
 def hello(**fields: Any) -> Hello:
     """Return the Hello of a client, with these fields replaced."""
-    usual = Hello("totora", 1, 1, "client", None, b"", 0, b"", 0, b"", "127.0.0.1", 1, None)
+    usual = Hello("totora", 1, 1, "client", None, b"", 0, b"", 0, b"", "127.0.0.1", 1, None, rules=RULES)
     return msgspec.structs.replace(usual, **fields)
 
 

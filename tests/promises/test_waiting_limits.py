@@ -25,12 +25,10 @@ from totora import (
 )
 from totora.facade import own_io
 from totora.raft.api.portal import Portal
-from totora.raft.client.connection import ClusterConnection
 from totora.raft.client.pending import RequestQueue
 from totora.sim import Cluster
 from totora.sim.env.sleepers import Sleepers
 from totora.sim.world import World
-from totora.types import FAR_NS
 
 slow = pytest.mark.slow
 
@@ -232,20 +230,6 @@ def test_wait_misses_no_change_while_it_takes_over_the_short_attempts():
         cluster.advance(3.45).apply("bob", at=trial.leader)
         cluster.advance(0.05).apply("", at=trial.leader)
         trial.expect_answer(wait, 1)
-
-
-@slow
-def test_client_keeps_a_node_of_an_earlier_release_after_an_outage(monkeypatch):
-    """Such a node keeps a query for as long as the client allows, which the outage has raised to a minute."""
-    monkeypatch.setattr("totora.state.node.requests.PARKED_NS", FAR_NS)
-    monkeypatch.setattr(ClusterConnection, "knows", lambda _, rule: rule <= 13)
-    with Trial() as trial:
-        trial.wait(100)
-        trial.disconnect_client().advance(100).heal().expect(lambda: trial.stream, within=70)
-        stream, wait = trial.stream, trial.wait(30)
-        trial.cluster.advance(32)
-        assert trial.stream is stream
-        assert wait.outcome == "NotYet"
 
 
 async def outcomes_of(waits):

@@ -10,7 +10,7 @@ from tests.sqlite.files import damage_rows
 from tests.sqlite.groups import run_group
 from totora import SqliteMachine, command
 from totora.raft.wire.recorded import decode_recorded
-from totora.rules import RULES, Rule
+from totora.rules import RULES
 from totora.sqlite.guards.rowids import INSERTS_WITH_TRIGGER
 from totora.sqlite.methods.data import RecordedData
 from totora.state.stored.data import Commands, Run
@@ -98,11 +98,6 @@ def test_statement_that_adds_no_row_has_no_rowid(repeat, statement):
     earlier = ["INSERT INTO u VALUES (1)"] * (INSERTS_WITH_TRIGGER + 1)
     steps = repeat(LOSS, [*earlier, statement])
     assert [len(step) for step in steps[-2:]] == [7, 6]
-
-
-def test_records_of_earlier_rules_stay_as_they_were(repeat):
-    (step,) = repeat(LOSS, ["INSERT INTO t (v) VALUES ('c')"], Rule.CHOSEN_ROWIDS - 1)
-    assert step[1:] == [[], 0, 1, 0, b""]
 
 
 @pytest.mark.parametrize("left", [0, 3])

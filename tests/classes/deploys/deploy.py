@@ -91,12 +91,8 @@ class Deploy:
         if self.hosts.version() < self.current.version:
             await self.hosts.finalize()
         await self.check()
-        must_upgrade = bool(self.plan.first_rules)
         for step, following in zip(self.plan.steps, (*self.plan.steps[1:], None), strict=False):
             self.report.steps_begun += 1
-            if step.action != "call" and must_upgrade:
-                must_upgrade = False
-                await self.upgrade_totora()
             if (step.action, step.release) in self.refused:
                 continue
             before = self.report.counts["refused starts"]

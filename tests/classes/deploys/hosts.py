@@ -7,7 +7,6 @@ import json
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from unittest.mock import patch
 
 from totora import Client, ConfigurationError, DecodeFailed, RaftError, Settings
 from totora.machines import Objects
@@ -21,7 +20,6 @@ try:
     from totora.raft.core import versions
 except ModuleNotFoundError:  # This also runs with release 0.7.0.
     from totora.aio.remote.backup import back_up
-    from totora.core import versions
     from totora.storage import restoring
     from totora.storage.backup import BackupWriter, open_backup
 
@@ -51,7 +49,6 @@ class Hosts:
             plan.seed, size=plan.size, settings=replace(SETTINGS, hold=plan.holds), limit_s=5_000
         )
         self.load = load
-        self.first_rules = dict.fromkeys(self.world.hosts, plan.first_rules)
         self.members = list(self.world.hosts)
         self.processes, self._workers = {}, {}
 
@@ -97,8 +94,7 @@ class Hosts:
             process = self.load(program)
             machine = Objects(process.service)
             self.world.machine = [machine].pop
-            with patch.object(versions, "RULES", self.first_rules.pop(id, None) or versions.RULES):
-                machine.bind(await self[id].start())
+            machine.bind(await self[id].start())
         except ConfigurationError as error:
             return str(error)
         self.processes[id] = process

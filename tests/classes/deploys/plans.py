@@ -14,11 +14,6 @@ from tests.classes.deploys.edits import ADDITIONS, KINDS, PARTS, Edit, edited
 from tests.classes.deploys.programs import smallest
 from tests.classes.deploys.source import outline
 
-try:
-    from totora.rules import RULES
-except ModuleNotFoundError:  # This also runs with release 0.7.0.
-    from totora.core.rules import RULES
-
 
 @dataclass(frozen=True)
 class Release:
@@ -48,8 +43,6 @@ class Step:
 
 @dataclass(frozen=True)
 class Plan:
-    """first_rules: the first calls run under these, and totora is upgraded before any other step."""
-
     seed: int
     releases: tuple[Release, ...]
     steps: tuple[Step, ...]
@@ -57,7 +50,6 @@ class Plan:
     is_frozen: bool = False
     holds: bool = False
     size: int = 3
-    first_rules: int | None = None
     is_additive: bool = False
 
     def programs(self):
@@ -157,7 +149,6 @@ class _Generator:
             rng.random() < 0.3,
             rng.random() < 0.5,
             self.size,
-            first_rules=7 if self.seed % 5 == 4 and RULES > 7 else None,
         )
 
     def deploy_all(self):

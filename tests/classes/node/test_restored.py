@@ -6,6 +6,7 @@ import asyncio
 import random
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -14,12 +15,19 @@ from support.ports import free_addresses
 from support.waiting import run
 from tests.machinery.backups import NOW_NS, copied, restored
 from tests.machinery.nodes import QUICK, running
-from totora import Address, Client, Compacted, ConfigurationError, Node, NodeId, Replicated, command
+from tests.released.logs.stored_log import StoredLog
+from totora import Address, Client, Compacted, ConfigurationError, Node, NodeId, Replicated, Settings, command
 from totora.classes.declaring.listing import Handle
+from totora.machines import Objects as Machine
 from totora.objects import Dict, Locks, Queue
+from totora.offline import restoring
+from totora.offline.backup import BackupWriter, open_backup
+from totora.offline.download import back_up
 from totora.offline.rescue import rescue
-from totora.raft.core import versions
 from totora.raft.system.disk import RealDisk
+from totora.rules import OLDEST_RULES
+from totora.sim import World
+from totora.sim.env.disk import MemoryDisk
 
 HOUR_NS = 3_600 * 10**9
 
@@ -173,8 +181,7 @@ class Document(Replicated):
 
 
 @pytest.mark.parametrize("with_snapshot", [False, True])
-@pytest.mark.parametrize("rules", [0, 1, versions.RULES])
-def test_copies_have_the_original_state(rules, with_snapshot, tmp_path, monkeypatch):
+def test_copies_have_the_original_state(with_snapshot, tmp_path):
     """The restored and the recovered node continue where the original stopped."""
     nodes = free_addresses(1)
 
@@ -184,17 +191,54 @@ def test_copies_have_the_original_state(rules, with_snapshot, tmp_path, monkeypa
             return await document.edit()
 
     async def scenario():
-        with monkeypatch.context() as patch:
-            patch.setattr(versions, "RULES", rules)
-            document = Document()
-            async with Node(1, nodes, objects=[document], data_dir=tmp_path / "old", settings=QUICK) as node:
-                await document.edit()
-                if with_snapshot:
-                    await node.snapshot()
-                expected = await document.edit() + 1
-                await copied(nodes, tmp_path)
+        document = Document()
+        async with Node(1, nodes, objects=[document], data_dir=tmp_path / "old", settings=QUICK) as node:
+            await document.edit()
+            if with_snapshot:
+                await node.snapshot()
+            expected = await document.edit() + 1
+            await copied(nodes, tmp_path)
         restored(tmp_path, 1, nodes[1], "new", NOW_NS)
         rescue(RealDisk(str(tmp_path / "old")), random.Random(1), QUICK.segment_bytes, NOW_NS)
         assert [await next_result("new"), await next_result("old")] == [expected] * 2, "restored state"
 
     run(scenario())
+
+
+@pytest.mark.parametrize("copy", ["restored", "recovered"])
+@pytest.mark.parametrize("stored", ["log", "snapshot"])
+@pytest.mark.parametrize(("rule", "last_result"), [("OWN_VERSION_ATTRIBUTE", 3), ("SKIPPED_NUMBERS", 2)])
+def test_copies_of_rules_0_and_1_have_the_original_state(rule, last_result, stored, copy):
+    """The disk of host 2 keeps the backup."""
+
+    async def start(world):
+        machine = Machine([document := Document()])
+        world.machine = lambda: machine
+        machine.bind(await world.hosts[1].start())
+        return document
+
+    async def scenario(world):
+        host, segment_bytes = world.hosts[1], world.settings.segment_bytes
+        if log.is_recording:
+            document = await start(world)
+            await document.edit()
+            if stored == "snapshot":
+                await host.running.snapshot()
+            assert await document.edit() == last_result
+            writer = partial(BackupWriter, world.hosts[2].disk, "backup")
+            await back_up([host.address], world.client_ports(world.fork()), writer, 30)
+        log.load(world, f"backup of a {stored}")
+        if copy == "restored":
+            host.disk = MemoryDisk()
+            with open_backup(world.hosts[2].disk, "backup") as backup:
+                restoring.restore(
+                    backup, restoring.plan(backup, 1), host.disk, world.fork(), segment_bytes, NOW_NS
+                )
+        else:
+            rescue(host.disk, world.fork(), segment_bytes, NOW_NS)
+        document = await start(world)
+        assert await document.edit() == last_result + 1
+        assert host.raft.log.summary.rules >= OLDEST_RULES, "a hold keeps no level below the oldest"
+
+    with StoredLog(rule) as log:
+        World(1, size=1, joiners=1, settings=Settings(segment_bytes=64 << 10, hold=True)).run(scenario)

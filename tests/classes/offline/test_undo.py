@@ -410,7 +410,7 @@ def test_earlier_rules_note_no_keys_and_the_plan_says_so(monkeypatch):
     class Later:
         UNCHANGED_KEYS = RULES + 1
 
-    monkeypatch.setattr(unchanged_keys, "Rule", Later)
+    monkeypatch.setattr("totora.classes.effects.leader_state.unchanged_keys", lambda *_: None)
     monkeypatch.setattr("totora.cli.records.later_changes.Rule", Later)
     with running(objects) as site:
         bad = put(started(site), a=2)

@@ -12,10 +12,8 @@ import pytest
 
 from tests.classes.holders import CONTAINERS, holder
 from tests.classes.upgrades.bookings import Service
-from totora import Context, ReplayMismatch, Replicated, SnapshotFailed, command, query
+from totora import Context, ReplayMismatch, Replicated, command, query
 from totora.machines import Objects
-from totora.raft.core import versions
-from totora.rules import Rule
 from totora.state.apply.checksum_entries import ChecksumEntry
 
 pytestmark = pytest.mark.slow
@@ -217,10 +215,7 @@ def test_dropped_detail_is_reported_and_survives_a_restart(name, wait_s, monkeyp
         assert details(value) == details(make())
 
 
-@pytest.mark.parametrize("rules", [Rule.WIDE_VALUES - 1, Rule.WIDE_VALUES])
-def test_value_that_messagepack_lacks_is_saved_when_all_members_can_read_it(rules, monkeypatch):
-    monkeypatch.setattr(versions, "RULES", rules)
-
+def test_value_that_messagepack_lacks_is_saved():
     class Bookings(Replicated):
         names: dict[str, int]
 
@@ -236,12 +231,7 @@ def test_value_that_messagepack_lacks_is_saved_when_all_members_can_read_it(rule
     with Service() as service:
         service.deploy(Bookings).ask(1, "book", body)
         service.advance(12)
-        if rules < Rule.WIDE_VALUES:
-            with pytest.raises(SnapshotFailed, match=r"Bookings\.names has .* upgrade it on all members"):
-                service.call(lambda node: node.snapshot(), at=1)
-            assert not service.files(1, ".checkpoint")
-        else:
-            service.call(lambda node: node.snapshot(), at=1)
-            assert not service.events("checkpoint_failed")
+        service.call(lambda node: node.snapshot(), at=1)
+        assert not service.events("checkpoint_failed")
         assert service.stop(1).deploy(Bookings, 1).advance(8).seats() == [body] * 3
         assert not service.events("diverged")

@@ -160,7 +160,6 @@ def test_rejected_records_in_unions_and_keys():
     shop = holder(rows=(dict[key, one | other | None], {key(1): other(), key(2): one(3), key(3): None}))
     accepts.clear()
     assert restart(shop)[0].rows == shop.rows
-    assert Objects([shop]).capture().verify_all().needs_new_release
     shop.rows[next(iter(shop.rows))] = "text"
     with pytest.raises((SnapshotFailed, AssertionError)):
         restart(shop)

@@ -287,7 +287,6 @@ def test_lease_that_ends_beyond_64_bits_is_saved(small_limits):
     capture = world.fill("waiting_workers", 9).objects.capture()
     restored.objects.restore(iter(list(capture.parts())))
     assert restored.queue.leases.ends == world.queue.leases.ends
-    assert capture.wide_label is not None
 
 
 def test_garbage_collector_visits_few_items_of_a_backlog():

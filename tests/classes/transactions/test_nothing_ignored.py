@@ -11,14 +11,13 @@ import msgspec
 import pydantic
 import pytest
 
-from support.ports import free_addresses
 from tests.classes.transactions.machines import Machine, Running, holder
+from tests.released.logs.stored_log import StoredLog, replays
 from totora import (
     ConfigurationError,
     Context,
     Events,
     InvalidRequest,
-    Node,
     RaftError,
     Replicated,
     Service,
@@ -31,10 +30,8 @@ from totora import (
 from totora.classes.values.row_codec import RowCodec
 from totora.machines import Objects
 from totora.objects import Queue
-from totora.raft.core import versions
 from totora.rules import Rule
-from totora.sim import Cluster
-from totora.version_numbers import library_of
+from totora.sim import Cluster, World
 
 EARLIER = Rule.OWN_VIEWS - 1
 
@@ -266,24 +263,40 @@ def test_changes_in_place_before_the_first_use_are_not_encoded_one_by_one(monkey
     assert len(encoded) < 10
 
 
+def state_after_a_replay(log, ledger, name):
+    async def scenario(world):
+        host = world.hosts[1]
+        if log.is_recording:
+            machine.bind(await host.start())
+            await ledger.pay("ann")
+        log.load(world, name)
+        host.fail_next("no operation")  # Otherwise the simulation would end at a refusal.
+        machine.bind(await host.start())
+        return await ledger.state()
+
+    machine = Objects([ledger])
+    return World(1, size=1, machine=lambda: machine).run(scenario)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("change", ASSIGNED)
-def test_log_of_earlier_rules_is_replayed_if_each_change_was_assigned(change, monkeypatch):
+def test_log_of_earlier_rules_is_replayed_if_each_change_was_assigned(change):
     change(ledger := set_up())
-    monkeypatch.setattr(versions, "RULES", EARLIER)
-    assert started(ledger) != SET_UP
+    change(expected := set_up())
+    expected.pay.direct("ann")
+    with StoredLog("OWN_VIEWS") as log:
+        assert state_after_a_replay(log, ledger, change.__name__) == expected.state.direct()
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("change", NOT_ASSIGNED)
-def test_log_of_earlier_rules_is_not_replayed_from_another_first_state(change, monkeypatch, tmp_path):
-    change(ledger := set_up())
-    monkeypatch.setattr(versions, "RULES", EARLIER)
-    with (
-        pytest.raises(RaftError, match="was changed in place"),
-        Node(1, free_addresses(1), objects=[ledger], data_dir=tmp_path),
-    ):
-        ledger.state.wait()
+@replays("OWN_VIEWS")
+def test_log_of_earlier_rules_is_not_replayed_from_another_first_state(log, change):
+    ledger = set_up()
+    if not log.is_recording:
+        change(ledger)
+    with pytest.raises(RaftError, match="was changed in place"):
+        state_after_a_replay(log, ledger, "unchanged")
 
 
 @pytest.mark.slow
@@ -389,21 +402,18 @@ def with_options(name, base, rules):
 
     jobs = Queue(str)
     machine = Running(holder(base, {"other": command(other), "count": query(count)}), jobs, rules=rules)
-    return machine, lambda: machine.change(lambda self: OPTIONS[name](self, jobs))
+    return lambda: machine.change(lambda self: OPTIONS[name](self, jobs))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("base", [Transactional, Replicated])
 @pytest.mark.parametrize("name", OPTIONS)
 def test_options_of_a_call_that_is_no_request_are_refused(name, base):
-    machine, run = with_options(name, base, Rule.OWN_VIEWS)
+    run = with_options(name, base, Rule.OWN_VIEWS)
     with pytest.raises(ConfigurationError, match="sends no request, so it cannot have"):
         run()
-    # The leases of the queue need later rules if commands run once.
-    needed = Rule.PASSING_RENEWALS if base is Transactional else Rule.OWN_VIEWS
-    assert library_of(machine.objects.needed_version()) == needed
     if (name, base) != ("job", Replicated):
-        with_options(name, base, EARLIER)[1]()
+        with_options(name, base, EARLIER)()
 
 
 def test_request_in_a_command_is_refused_with_the_advice_to_use_direct():

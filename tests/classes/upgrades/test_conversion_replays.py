@@ -6,9 +6,10 @@ import pytest
 
 from tests.classes.upgrades.deployment import SETTINGS
 from tests.classes.upgrades.shop import Shops
+from tests.released.logs.stored_log import StoredLog
 from totora import RaftError
 from totora.raft.core import versions
-from totora.rules import RULES, Rule
+from totora.rules import RULES
 
 pytestmark = pytest.mark.release
 
@@ -37,50 +38,55 @@ RESTARTS = [((1, 2), True), ((1, 2, 3), True), ((1, 2, 3), False)]
 """The nodes that come back after a crash, and whether they hold the release."""
 
 
-@pytest.fixture(params=[Rule.TRANSACTIONS, RULES])
-def rules(request, monkeypatch):
-    """The rules with which the cluster begins. The hold keeps them, although the converted release knows the latest."""
-    monkeypatch.setattr(versions, "RULES", int(request.param))
+@pytest.fixture(params=["stored with rules 6", "new"])
+def log(request):
+    """The log of a cluster whose hold has kept rules 6, although the converted release knew later ones. None: a new log."""
+    with StoredLog("EFFECTS") as log:
+        yield None if request.param == "new" else log
 
 
-def run(scenario):
-    """The scenario begins when all nodes run the converted class under a hold."""
+def run(log, name, write, scenario):
+    """`write` begins when all nodes run the converted class under a hold. The scenario begins after a crash of all nodes."""
     cluster = Shops(settings=SETTINGS)
 
     async def main(world):
-        await cluster.start(PLAIN, 1, 2, 3, hold=True)
-        await world.elected()
-        await cluster.shop().add(HALF)
-        with patch.object(versions, "RULES", RULES):
-            await cluster.start(CONVERTED, 1, 2, 3, hold=True)
-            await cluster.lead(1)
-            await scenario(cluster)
+        if log is None or log.is_recording:
+            await cluster.start(PLAIN, 1, 2, 3, hold=True)
+            await world.elected()
+            await cluster.shop().add(HALF)
+            with patch.object(versions, "RULES", RULES):
+                await cluster.start(CONVERTED, 1, 2, 3, hold=True)
+                await cluster.lead(1)
+                await write(cluster)
+            await cluster.kill()
+        if log is not None:
+            log.load(world, name)
+        await scenario(cluster)
 
     cluster.world.run(main)
 
 
-@pytest.mark.usefixtures("rules")
 @pytest.mark.parametrize("is_lost_first", [False, True])
-def test_refused_command_fails_again_without_the_third_member(is_lost_first):
-    async def scenario(cluster):
+def test_refused_command_fails_again_without_the_third_member(log, is_lost_first):
+    async def write(cluster):
         with pytest.raises(RaftError, match="cannot be stored"):
             await cluster.shop().add(HALF)
         if is_lost_first:
             cluster.hosts[3].kill()
             await cluster.world.sleep(1)
+
+    async def scenario(cluster):
         for _ in range(2):
-            await cluster.kill()
             await cluster.start(CONVERTED, 1, 2, hold=True)
             await cluster.world.elected()
             assert [await cluster.shop(id).left() for id in (1, 2)] == [HALF, HALF]
+            await cluster.kill()
 
-    run(scenario)
+    run(log, "lost member" if is_lost_first else "refused command", write, scenario)
 
 
 async def causes_after_crash(cluster, *ids, hold):
     """Why these nodes stop when they come back with the converted class."""
-    await cluster.world.sleep(0.1)
-    await cluster.kill()
     start = len(cluster.world.log)
     for id in ids:
         await cluster.start(CONVERTED, id, hold=hold)
@@ -89,11 +95,10 @@ async def causes_after_crash(cluster, *ids, hold):
     return [fields["cause"] for _, _, event, fields in list(cluster.world.log)[start:] if event == "failed"]
 
 
-@pytest.mark.usefixtures("rules")
 @pytest.mark.parametrize(("ids", "hold"), RESTARTS)
 @pytest.mark.parametrize("plain_ids", [(3,), (1, 2, 3)])
-def test_replay_stops_at_a_command_that_a_plain_member_may_have_acknowledged(plain_ids, ids, hold):
-    async def scenario(cluster):
+def test_replay_stops_at_a_command_that_a_plain_member_may_have_acknowledged(log, plain_ids, ids, hold):
+    async def write(cluster):
         for id in plain_ids:
             cluster.hosts[id].kill()
         await cluster.start(PLAIN, *plain_ids, hold=True)
@@ -101,6 +106,9 @@ def test_replay_stops_at_a_command_that_a_plain_member_may_have_acknowledged(pla
         for host in cluster.hosts.values():
             host._may_fail = True
         await cluster.shop(3).add(HALF)
+        await cluster.world.sleep(0.1)
+
+    async def scenario(cluster):
         causes = await causes_after_crash(cluster, *ids, hold=hold)
         assert causes
         assert all("cannot follow them" in each for each in causes)
@@ -118,4 +126,4 @@ def test_replay_stops_at_a_command_that_a_plain_member_may_have_acknowledged(pla
         await cluster.world.elected()
         assert [await cluster.shop(id).left() for id in cluster.hosts] == [HALF + HALF // 2] * 3
 
-    run(scenario)
+    run(log, f"{len(plain_ids)} plain", write, scenario)

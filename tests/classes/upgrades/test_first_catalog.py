@@ -2,11 +2,11 @@
 
 import pytest
 
-from tests.classes.upgrades.shop import ADDITIONS, ATTRIBUTE, GOLD, LINES, NOTE, OLD, run, using
+from tests.classes.upgrades.shop import ADDITIONS, ATTRIBUTE, GOLD, LINES, NOTE, OLD, Shops, using
 from tests.classes.upgrades.transactional_edits import changed
 from tests.machinery.simulated.releases import logged
+from tests.released.logs.stored_log import StoredLog
 from totora import ConfigurationError
-from totora.raft.core import versions
 from totora.sim import Host
 
 pytestmark = pytest.mark.release
@@ -22,73 +22,105 @@ EDITS = {
 }
 
 
-@pytest.fixture(autouse=True)
-def _rules_7(monkeypatch):
-    monkeypatch.setattr(versions, "RULES", 7)
+def run(name, write, scenario, first=OLD):
+    """The scenario begins with the stopped nodes of a stored log, in which `first` has sold row 1 before `write` ran."""
+    cluster = Shops()
+
+    async def main(world):
+        if log.is_recording:
+            await cluster.start(first, 1, 2, 3)
+            await world.elected()
+            await cluster.shop().sell(1)
+            await write(cluster)
+            await world.stop_all()
+        log.load(world, name)
+        await scenario(cluster)
+
+    with StoredLog("LOGGED_CATALOG") as log:
+        cluster.world.run(main)
 
 
-@pytest.mark.parametrize(("first", "edited", "why"), EDITS.values(), ids=EDITS)
-def test_edit_that_comes_with_the_upgrade_is_checked_against_the_types(first, edited, why, monkeypatch):
+async def use(cluster):
+    await cluster.shop(3).use()
+    await cluster.agreed()
+
+
+async def upgrade(cluster, source):
+    await cluster.start(source, 1, 2, 3)
+    await cluster.world.until(lambda: logged(cluster.world, "catalog_stored"))
+
+
+async def add_host(cluster, source):
+    world = cluster.world
+    world.addresses[4] = "host-4", world.addresses[1][1]
+    world.hosts[4] = host = Host(world, 4)
+    host.joins = True
+    await cluster.start(source, 4)
+    await world.hosts[1].running.members.add(4, host.address, voter=False)
+
+
+@pytest.mark.parametrize("name", EDITS)
+def test_edit_that_comes_with_the_upgrade_is_checked_against_the_types(name):
+    first, edited, why = EDITS[name]
+
     async def scenario(cluster):
-        await cluster.shop(3).use()
-        monkeypatch.undo()
         with pytest.raises(ConfigurationError, match=why):
             await cluster.start(edited, 3)
         await cluster.start(first, 3)
 
-    run(scenario, first)
+    run(name, use, scenario, first)
 
 
 def test_lagging_node_answers_nothing_if_it_would_change_a_first_default():
-    async def scenario(cluster):
+    async def write(cluster):
         await cluster.start(changed(OLD, NOTE), 3)
         await cluster.start(changed(OLD, NOTE), 1)
         await cluster.lead(1)
         await cluster.hosts[3].stop()
         await cluster.start(changed(OLD, NOTE), 2)
         await cluster.lead(1)
+
+    async def scenario(cluster):
+        await cluster.start(changed(OLD, NOTE), 1, 2)
+        await cluster.lead(1)
         await cluster.start(changed(OLD, {LINES: LINES + "    note: int = 0\n"}), 3)
         await cluster.world.sleep(5)
         assert "`note` had the default" in cluster.hosts[3].running.status().unusable
 
-    run(scenario)
+    run("lagging node", write, scenario)
 
 
-def test_upgrade_completes_an_index_of_a_field_that_decoding_fills(monkeypatch):
+def test_upgrade_completes_an_index_of_a_field_that_decoding_fills():
     edit = {
         LINES: LINES + "    euros: int = 0\n    def __post_init__(self): self.euros = self.cents // 100\n",
         "Table[int, Row]\n": "Table[int, Row] = Table()\n    by_euros = rows.index(lambda row: row.euros)\n",
     }
     indexed = using("pass", "self.by_euros.where(1).keys()", edit)
 
-    async def scenario(cluster):
+    async def write(cluster):
         await cluster.start(indexed, 1, 2, 3)
         assert not await cluster.shop().is_used()
-        monkeypatch.undo()
-        await cluster.start(indexed, 1, 2, 3)
-        await cluster.world.until(lambda: logged(cluster.world, "catalog_stored"))
+
+    async def scenario(cluster):
+        await upgrade(cluster, indexed)
         await cluster.agreed()
         assert [await cluster.shop(id).is_used() for id in cluster.hosts] == [True] * 3
 
-    run(scenario)
+    run("incomplete index", write, scenario)
 
 
 @pytest.mark.parametrize(("edit", "is_usable"), [({"lines": "parts"}, False), (NOTE, True)])
-def test_new_host_is_checked_against_the_types(edit, is_usable, monkeypatch):
+def test_new_host_is_checked_against_the_types(edit, is_usable):
     async def scenario(cluster):
-        monkeypatch.undo()
-        world = cluster.world
-        world.addresses[4] = "host-4", world.addresses[1][1]
-        world.hosts[4] = host = Host(world, 4)
-        host.joins = True
-        await cluster.start(changed(OLD, edit), 4)
-        await world.hosts[1].running.members.add(4, host.address, voter=False)
+        await cluster.start(OLD, 1, 2, 3)
+        await cluster.world.elected()
+        await add_host(cluster, changed(OLD, edit))
         for _ in "before a restart", "after it":
-            await world.sleep(3)
+            await cluster.world.sleep(3)
             assert [not each.unusable for each in cluster.statuses()] == [True, True, True, is_usable]
             await cluster.start(changed(OLD, edit), 4)
 
-    run(scenario)
+    run("one row", use, scenario)
 
 
 def test_unreadable_attribute_does_not_prevent_the_catalog(monkeypatch):
@@ -102,9 +134,6 @@ def test_unreadable_attribute_does_not_prevent_the_catalog(monkeypatch):
     monkeypatch.setenv("MOST", "999")
 
     async def scenario(cluster):
-        await cluster.shop().use()
-        await cluster.agreed()
-        monkeypatch.undo()
         monkeypatch.setenv("MOST", "200")
         await cluster.start(source, 1, 2, 3)
         await cluster.agreed()
@@ -112,31 +141,17 @@ def test_unreadable_attribute_does_not_prevent_the_catalog(monkeypatch):
         monkeypatch.setenv("MOST", "999")
         assert await cluster.shop().is_used()
 
-    run(scenario, source)
+    run("unreadable attribute", use, scenario, source)
 
 
-@pytest.mark.parametrize("has_catalog", [True, False])
-def test_other_initial_value_of_a_new_host_differs_only_without_the_catalog(has_catalog, monkeypatch):
+def test_new_host_takes_an_initial_value_from_the_first_catalog():
     source = using("pass", "self.limit == 5", {ATTRIBUTE: ATTRIBUTE + "    limit: int = 5\n"})
 
     async def scenario(cluster):
-        world = cluster.world
-        if has_catalog:
-            monkeypatch.undo()
-            await cluster.start(source, 1, 2, 3)
-            await world.until(lambda: logged(world, "catalog_stored"))
-        else:
-            await cluster.agreed()
-        world.addresses[4] = "host-4", world.addresses[1][1]
-        world.hosts[4] = host = Host(world, 4)
-        host.joins = True
-        await cluster.start(changed(source, {"int = 5": "int = 6"}), 4)
-        await world.hosts[1].running.members.add(4, host.address, voter=False)
-        await world.sleep(3)
-        if has_catalog:
-            assert await cluster.shop(4).is_used()
-            assert not logged(world, "diverged")
-        else:
-            assert "Shop.limit" in host.running.status().diverged
+        await upgrade(cluster, source)
+        await add_host(cluster, changed(source, {"int = 5": "int = 6"}))
+        await cluster.world.sleep(3)
+        assert await cluster.shop(4).is_used()
+        assert not logged(cluster.world, "diverged")
 
-    run(scenario, source)
+    run("initial value", use, scenario, source)

@@ -13,12 +13,12 @@ from tests.classes.upgrades.deployment import SETTINGS, WINDOW_S, Deployment
 from tests.classes.upgrades.edits import objects_of
 from tests.classes.upgrades.releases import AFTER, BEFORE, BROKEN, CORRECTED, FAILURE, FIRST, Site, run
 from tests.machinery import probe
+from tests.machinery.simulated.releases import later_release
 from totora import ConfigurationError, Node, RaftError, Unavailable, VersionTooNew
 from totora.classes.node.replica.tentative_migration import TentativeMigration
 from totora.cli.commands.status import report
 from totora.raft.core import versions
-from totora.raft.session import engine
-from totora.rules import Rule
+from totora.rules import RULES
 from totora.version_numbers import program_of
 
 
@@ -134,23 +134,21 @@ def test_going_back_after_snapshots_loses_only_new_attributes_and_fields():
     run(scenario)
 
 
-def test_hold_covers_the_rules(monkeypatch):
+def test_hold_covers_the_rules():
     site = Deployment()
     plain = FIRST.replace("[Users(), Audit(),", "[Audit(),")
 
     async def scenario(world):
-        with monkeypatch.context() as patch:
-            for module in (engine, versions):
-                patch.setattr(module, "known_rules", lambda: 5)
-            await site.start(plain, 1, 2, 3)
-            await world.elected()
-        await site.start(plain, 1, 2, 3, hold=True)
-        await world.sleep(WINDOW_S)
-        assert {status.upgrade.rules_in_force for status in site.statuses()} == {5}
-        assert (await Site.finalize(site)).rules_in_force == versions.known_rules()
-        await site.start(plain, 1, 2, 3, hold=True)
-        await world.sleep(WINDOW_S)
-        assert {status.upgrade.rules_in_force for status in site.statuses()} == {versions.known_rules()}
+        await site.start(plain, 1, 2, 3)
+        await world.elected()
+        with later_release():
+            await site.start(plain, 1, 2, 3, hold=True)
+            await world.sleep(WINDOW_S)
+            assert {status.upgrade.rules_in_force for status in site.statuses()} == {RULES}
+            assert (await Site.finalize(site)).rules_in_force == RULES + 1
+            await site.start(plain, 1, 2, 3, hold=True)
+            await world.sleep(WINDOW_S)
+            assert {status.upgrade.rules_in_force for status in site.statuses()} == {RULES + 1}
 
     site.world.run(scenario)
 
@@ -171,28 +169,6 @@ def test_failed_migration_changes_nothing(hold):
         assert await site.objects[2][2].add(1) == 4  # The failed version would have removed this object.
 
     run(scenario)
-
-
-@pytest.mark.release
-def test_migration_is_tried_on_a_state_that_only_the_new_rules_can_save(monkeypatch):
-    first = FIRST.replace("self.lines.append(line)", "self.calls = 2**64").replace("Users(), ", "")
-    site = Site()
-
-    async def scenario(world):
-        with monkeypatch.context() as patch:
-            patch.setattr(versions, "RULES", Rule.WIDE_VALUES - 1)
-            await site.start(first, 1, 2, 3)
-            await world.elected()
-            await site.objects[1][0].write("first")
-        await site.roll(
-            first.replace("# audit", "@migration(2)\n    def fail(self) -> None: 1 / 0"), hold=True
-        )
-        with pytest.raises(ConfigurationError, match=r"ZeroDivisionError.*nothing has changed"):
-            await site.finalize()
-        in_force = {(each.version_in_force, each.rules_in_force) for each in site.upgrades()}
-        assert in_force == {(1, Rule.WIDE_VALUES - 1)}
-
-    site.world.run(scenario)
 
 
 @pytest.mark.release

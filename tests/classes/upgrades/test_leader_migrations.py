@@ -16,16 +16,15 @@ from tests.classes.upgrades.edits import objects_of
 from tests.classes.upgrades.folders import saved
 from tests.classes.upgrades.releases import Site
 from tests.machinery import probe
+from tests.machinery.simulated.releases import later_release
 from totora import ConfigurationError, Node, RaftError, check_upgrade
 from totora.classes.effects import leader_state, migrating
 from totora.classes.store.containers import rows as rows_module
 from totora.classes.store.containers.rows import Rows
-from totora.raft.core import versions
 from totora.raft.core.batch import Kind
-from totora.raft.session import engine
-from totora.rules import Rule
+from totora.rules import RULES
 from totora.state.execution import pacing
-from totora.version_numbers import library_of, program_of
+from totora.version_numbers import program_of
 
 pytestmark = pytest.mark.release
 
@@ -321,22 +320,20 @@ def test_attempt_is_interrupted_at_any_point(seed, fault, small_pieces):
     run(scenario, seed)
 
 
-def test_rules_rise_before_the_effects_and_only_after_a_success(monkeypatch):
+def test_rules_rise_before_the_effects_and_only_after_a_success():
     async def scenario(site):
-        with monkeypatch.context() as patch:
-            for module in (engine, versions):
-                patch.setattr(module, "known_rules", lambda: Rule.EFFECTS - 1)
-            await site.fill()
+        await site.fill()
         await site.world.stop_all()
-        await site.start(BROKEN, 1, 2, 3, hold=True)
-        with pytest.raises(ConfigurationError, match="ZeroDivisionError"):
+        with later_release():
+            await site.start(BROKEN, 1, 2, 3, hold=True)
+            with pytest.raises(ConfigurationError, match="ZeroDivisionError"):
+                await site.finalize()
+            assert {each.rules_in_force for each in site.upgrades()} == {RULES}
+            await site.roll(THIRD, hold=True)
             await site.finalize()
-        assert {each.rules_in_force for each in site.upgrades()} == {Rule.EFFECTS - 1}
-        await site.roll(THIRD, hold=True)
-        await site.finalize()
-        first = next(each for each in site.batches(1) if each.kind == Kind.EFFECTS)
-        assert (library_of(first.machine_version), program_of(first.machine_version)) == (Rule.EFFECTS, 1)
-        await site.expect_migrated()
+            first = next(each for each in site.batches(1) if each.kind == Kind.EFFECTS and each.rules > RULES)
+            assert program_of(first.machine_version) == 1
+            await site.expect_migrated()
 
     run(scenario, first=None)
 

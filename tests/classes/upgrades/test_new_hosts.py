@@ -1,14 +1,12 @@
 """A data directory without entries has no data, so no program that was started on it restricts the next one."""
 
-from unittest.mock import patch
-
 import pytest
 
 from tests.classes.upgrades.deployment import SETTINGS
 from tests.classes.upgrades.edits import objects_of
+from tests.released.logs.stored_log import StoredLog
 from totora import ConfigurationError, RaftError
 from totora.machines import Objects
-from totora.raft.core import versions
 from totora.sim import Host, World
 
 PROGRAM = """
@@ -79,14 +77,15 @@ def test_host_whose_first_snapshot_refuses_its_release_joins_with_the_right_one(
 
     async def scenario(world):
         member = world.hosts[1]
-        with patch.object(versions, "RULES", 7):
+        if log.is_recording:
             site = await start(member, right)
-        await world.elected()
-        await site.add(1)
-        for _ in range(4):  # A snapshot removes only whole segments.
-            await site.pad("x" * (SETTINGS.segment_bytes // 2))
-            await member.running.snapshot()
-        await member.stop()
+            await world.elected()
+            await site.add(1)
+            for _ in range(4):  # A snapshot removes only whole segments.
+                await site.pad("x" * (SETTINGS.segment_bytes // 2))
+                await member.running.snapshot()
+            await member.stop()
+        log.load(world, "only a snapshot")
         await start(member, right)
         await world.until(lambda: "catalog_stored" in str(world.log))
 
@@ -104,7 +103,8 @@ def test_host_whose_first_snapshot_refuses_its_release_joins_with_the_right_one(
         site = await start(host, right)
         assert await site.add(1) == 2
 
-    World(1, size=1, settings=SETTINGS).run(scenario)
+    with StoredLog("LOGGED_CATALOG") as log:
+        World(1, size=1, settings=SETTINGS).run(scenario)
 
 
 def plain_release(migration=None, more="", second=None):

@@ -38,7 +38,7 @@ from totora.classes.transactions.running import RUNNING
 from totora.classes.values.attributes import state_of
 from totora.errors import SnapshotFailed, VersionTooNew
 from totora.facade.machine_api import codec_of
-from totora.machines import Buckets, Objects
+from totora.machines import Objects
 from totora.objects import Dict, Set
 from totora.raft.wire.entries import EntryCodec
 from totora.raft.wire.exceptions import decode_exception, encode_exception
@@ -376,20 +376,10 @@ def test_unset_fields_do_not_count_in_comparisons():
     assert digests[0] == digests[1] != digests[2]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("kind", [dict, Buckets])
-@pytest.mark.parametrize("items", [[], [("a", Seat())]])
-def test_snapshot_with_a_model_needs_this_release(kind, items):
-    hint = dict[str, Seat] if kind is dict else Buckets[Seat]
-    capture = Objects([holder(seats=(hint, kind(items)))]).capture()
-    capture.parts()
-    assert capture.needs_new_release == bool(items)
-
-
 def test_models_are_encoded_in_steps():
     rows = {"a": [Seat(row=at) for at in range(3_000)], "b": []}
     replica = holder(rows=(dict[str, list[Seat]], rows))
-    *steps, part = state_of(type(replica)).attributes["rows"].part("Shop", rows, pytest.fail, sort_sets=False)
+    *steps, part = state_of(type(replica)).attributes["rows"].part("Shop", rows, sort_sets=False)
     assert len(steps) >= 2
     assert part == models.encode(("Shop", "rows", rows))
 

@@ -103,7 +103,7 @@ def test_value_is_restored_and_compared(place, value):
     replica = holding(place, VALUES[value])
     capture = Objects([replica]).capture().verify_all()
     restored, losses = restart(replica)
-    assert (capture.wide_label, losses) == ("Shop.value", [])
+    assert losses == []
     is_equal = restored.value == replica.value  # Some have no `repr`.
     assert is_equal
     assert Objects([restored]).checksums() == capture.checksums
@@ -144,7 +144,7 @@ def test_large_field_with_it_is_encoded_in_steps(kind):
     def steps(count):
         value = getattr(row, "model_construct", row)(items=[2**64] * count)
         (attribute,) = state_of(type(holder(value=(row | None, None)))).attributes.values()
-        return len(list(attribute.part("Shop", value, lambda _: None, sort_sets=False)))
+        return len(list(attribute.part("Shop", value, sort_sets=False)))
 
     assert steps(8_000) >= steps(1) + 4
 

@@ -15,10 +15,9 @@ import pytest
 from tests.facade.entrances.entrances import as_coroutine, awaited, simulated
 from tests.facade.entrances.states import in_memory
 from tests.facade.entrances.values import Add, Move, Point, Remove, Start, User, nested
-from totora import Client, EntryTooLarge, InvalidRequest, Node, RangeTooLarge, Unavailable, append_request
+from totora import Client, EntryTooLarge, InvalidRequest, Node, RangeTooLarge, append_request
 from totora.raft.wire.client import QUERY_BYTES_MAX
 from totora.raft.wire.entries import EntryCodec
-from totora.rules import Rule
 from totora.sim import Cluster, Divergence
 from totora.state.machine.signature import signature_of
 
@@ -219,17 +218,6 @@ def test_range_without_an_end_has_the_usual_limit():
             cluster.propose(bytes(1 << 20))
         with pytest.raises(RangeTooLarge):
             cluster.call(lambda node: node.index_range(1))
-
-
-def test_earlier_node_gives_no_answer_to_an_empty_query(monkeypatch):
-    monkeypatch.setattr(
-        "totora.raft.client.connection.ClusterConnection.knows", lambda _, rule: rule < Rule.EMPTY_QUERIES
-    )
-    with ExitStack() as stack:
-        for entrance in simulated(stack, str, in_memory(str), "tcp", None):
-            if not entrance.is_local:
-                with pytest.raises(Unavailable, match="empty query"):
-                    entrance.call("query", "", lambda: None)
 
 
 class Total:

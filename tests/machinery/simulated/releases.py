@@ -1,12 +1,21 @@
 """Steps of scenarios in which a `World` runs several releases of a program."""
 
+from unittest.mock import patch
+
 from totora import Client
 from totora.machines import Objects
 from totora.offline.backup import BackupWriter, open_backup
 from totora.offline.download import back_up
 from totora.offline.restoring import plan, restore
+from totora.raft.core import versions
+from totora.rules import RULES
 from totora.sim.env.disk import MemoryDisk
 from totora.sim.world import Gate
+
+
+def later_release():
+    """Let the nodes that start within this block know one more feature level, as those of the next release may."""
+    return patch.object(versions, "RULES", RULES + 1)
 
 
 async def deploy(world, kind, *ids, program):

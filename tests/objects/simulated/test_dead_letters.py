@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from tests.objects.simulated.queues import listed, required
-from totora import ConfigurationError, DecodeFailed, InvalidRequest, Settings, VersionTooNew
+from tests.objects.simulated.queues import listed
+from tests.released.logs.stored_log import StoredLog
+from totora import DecodeFailed, InvalidRequest, Settings
 from totora.objects import Jobs, Queue
-from totora.raft.core import versions
 from totora.sim import Cluster
 
 pytestmark = pytest.mark.slow
@@ -143,43 +143,15 @@ def test_delivery_limit_is_validated() -> None:
         Queue(str, deliveries_max=0)
 
 
-def test_rolling_upgrade(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Until the last node supports dead letters, queues work as before and a node can be downgraded.
-
-    After the first dead letter it cannot.
-    """
-    monkeypatch.setattr(versions, "RULES", 1)
-    with Cluster(3, machine=lambda: Queue(str), settings=SMALL) as cluster:
-        jobs = cluster.start().attach(Queue(str, deliveries_max=1))
-
-        async def before() -> None:
-            await jobs.put("bad")
-            await fail(jobs)
-            task = await jobs.take()
-            assert task.deliveries == 2
-            with pytest.raises(VersionTooNew, match="needs a newer totora on every member"):
-                await task.reject()
-            await task.give_back()
-
-        call(cluster, before)
-        monkeypatch.undo()
-        cluster.restart(1, 2).leader()
+def test_job_that_has_failed_under_rules_1_becomes_a_dead_letter_only_at_its_next_failure() -> None:
+    with StoredLog("DEAD_LETTERS") as log, Cluster(3, machine=lambda: Queue(str)) as cluster:
+        jobs = cluster.attach(Queue(str, deliveries_max=1))
+        if log.is_recording:
+            call(cluster.start(), lambda: jobs.put("bad"))
+            for _ in range(2):
+                call(cluster, lambda: fail(jobs))
+        log.load(cluster.world, "two failures")
+        assert call(cluster.start().settle(), lambda: listed(jobs)) == []
         call(cluster, lambda: fail(jobs))
-        cluster.restart(3).settle()
-        assert required(cluster) == {0}
-        monkeypatch.setattr(versions, "RULES", 1)
-        cluster.restart(2).settle()
-        monkeypatch.undo()
-        cluster.restart(2).settle()
-
-        call(cluster, lambda: fail(jobs))
-        assert [id for id, _, _ in call(cluster, lambda: listed(jobs))] == [1]
-        cluster.settle()
-        assert required(cluster) == {7}
-        monkeypatch.setattr(versions, "RULES", 1)
-        cluster.stop(2)
-        with pytest.raises(ConfigurationError, match="upgrade totora here"):
-            cluster.start(2)
-        monkeypatch.undo()
-        cluster.start(2).settle()
-        assert not [fields for _, _, event, fields in cluster.world.log if event == "diverged"]
+        assert [(id, deliveries) for id, deliveries, _ in call(cluster, lambda: listed(jobs))] == [(1, 3)]
+        assert not [fields for _, _, event, fields in cluster.settle().world.log if event == "diverged"]

@@ -6,11 +6,11 @@ from contextlib import suppress
 import pytest
 
 from tests.machinery.simulated.releases import back_up_and_restore, client, deploy, logged
-from tests.objects.simulated.queues import listed, required
+from tests.objects.simulated.queues import listed
+from tests.released.logs.stored_log import replays
 from totora import DecodeFailed, Settings
 from totora.classes.ready_made.endings import ERROR_CHARS_MAX, RETURNS_MAX
 from totora.objects import Queue
-from totora.raft.core import versions
 from totora.sim import Cluster
 from totora.sim.world import World
 
@@ -91,24 +91,17 @@ def test_other_jobs_pass_a_job_that_keeps_returning(cluster, ending, deliveries_
 
 
 @pytest.mark.parametrize("ending", ["exit", "error"])
-def test_rules_6_keep_their_effect_and_a_node_can_go_back(monkeypatch, ending):
-    monkeypatch.setattr(versions, "RULES", 6)
+@replays("LIMITED_RETURNS")
+def test_rules_6_keep_their_effect(log, ending):
     with Cluster(1, seed=1, machine=lambda: Queue(str)) as cluster:
-        jobs = cluster.start().settle().attach(Queue(str, deliveries_max=8))
-        taken = cluster.call(lambda _: work_off(jobs, ENDINGS[ending][0], 8))
-        assert taken == [("bad", 1 if ending == "exit" else count) for count in range(1, 9)]
+        jobs = cluster.attach(Queue(str, deliveries_max=8))
+        if log.is_recording:
+            taken = cluster.start().settle().call(lambda _: work_off(jobs, ENDINGS[ending][0], 8))
+            assert taken == [("bad", 1 if ending == "exit" else count) for count in range(1, 9)]
+        log.load(cluster.world, ending)
         letters = [] if ending == "exit" else [(1, 8, "delivered 8 times and never done")]
-        assert cluster.call(lambda _: listed(jobs)) == letters
-        assert required(cluster.settle()) == {4}
+        assert cluster.start().settle().call(lambda _: listed(jobs)) == letters
         assert b"(endings)" not in b"".join(cluster.machine(1).snapshot())
-
-
-def test_log_requires_the_rules_only_when_a_job_depends_on_them(cluster):
-    jobs = cluster.attach(Queue(str))
-    cluster.call(lambda _: work_off(jobs, ENDINGS["error"][0], RETURNS_MAX))
-    assert required(cluster.settle()) == {4}
-    cluster.call(lambda _: work_off(jobs, ENDINGS["error"][0], 1))
-    assert required(cluster.settle()) == {7}
 
 
 def wait_and_die(cluster, jobs, count):

@@ -17,7 +17,6 @@ from totora.raft.core import effects as fx
 from totora.raft.core import events as ev
 from totora.raft.core.configuration import Change, Wanted
 from totora.raft.core.effects import Persist
-from totora.rules import Rule
 
 from .cluster import Cluster
 
@@ -77,9 +76,7 @@ class Run:
             election_max_s=0.2,
             failover_delay_s=0.01,
         )
-        self.cluster = cluster(
-            size, seed=seed, settings=settings, rules=dict.fromkeys(range(1, size + 1), Rule.DEMOTION)
-        )
+        self.cluster = cluster(size, seed=seed, settings=settings)
         self.clients = [self.client() for _ in range(4)]
         self.asked: dict[tuple[object, int], Request] = {}
         self.requests: list[Request] = []

@@ -7,19 +7,15 @@ from totora.raft.core import effects as fx
 from totora.raft.core.configuration import Wanted
 from totora.raft.core.messages import TimeoutNow
 from totora.raft.core.roles import Follower
-from totora.rules import Rule
 from totora.trace.spec.specification import Specification
 
 from .changes import ask, wanted
 from .cluster import Cluster
 
 
-def elected_cluster(size=3, joiners=0, earlier=()):
-    """Node 1 leads, and the specification checks each step. earlier: the nodes that run release 0.6.0."""
-    rules = {id: Rule.DEMOTION - (id in earlier) for id in range(1, size + joiners + 1)}
-    c = Cluster(
-        size, is_founded=True, joiners=joiners, rules=rules, record=Specification(range(1, size + 1)).check
-    )
+def elected_cluster(size=3, joiners=0):
+    """Node 1 leads, and the specification checks each step."""
+    c = Cluster(size, is_founded=True, joiners=joiners, record=Specification(range(1, size + 1)).check)
     c.elect(1)
     c.advance(300)
     return c
@@ -115,19 +111,6 @@ def test_invalid_demotion_is_refused(add, remove, why):
     c = elected_cluster()
     ask(c, add, remove)
     assert refusals(c) == [why]
-
-
-@pytest.mark.parametrize("cancels", [False, True])
-def test_demotion_is_refused_while_a_member_has_an_earlier_release(cancels):
-    """That member could be elected during its own demotion, and would not step down."""
-    c = elected_cluster(joiners=1, earlier=[3])
-    if cancels:
-        c.crash(4)
-        ask(c, [wanted(4)], number=2)
-        c.deliver()
-    ask(c, [learner(2)], [4] if cancels else [])
-    (why,) = refusals(c)
-    assert why.startswith("a voter can be demoted once all members run totora 0.7.0")
 
 
 @pytest.mark.parametrize(

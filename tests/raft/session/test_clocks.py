@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from tests.raft.session.cluster import MS, Clock, Cluster, S, is_kind
-from totora.raft.core.messages import ClockAnswer, ClockReport, RequestClock
-from totora.raft.session.clocks import ASK_NS, CHECK_NS, RECENT_NS, REPORT_NS, Clocks
-from totora.rules import RULES, Rule
+from totora.raft.core.messages import ClockAnswer, RequestClock
+from totora.raft.session.clocks import ASK_NS, CHECK_NS, RECENT_NS, Clocks
+from totora.rules import RULES
 from totora.types import FAR_NS
 
 HOUR = 3_600 * S
@@ -43,7 +43,7 @@ class Node:
         return self.clocks.utc_ns((1, 2, 3)) - self.clock.true_ns()
 
     def asks(self) -> bool:
-        return bool(self.clocks.outgoing({2: RULES}))
+        return bool(self.clocks.outgoing([2]))
 
 
 @pytest.fixture
@@ -60,11 +60,10 @@ def node() -> Node:
 # -- requests
 
 
-def test_each_peer_gets_the_message_that_its_release_knows() -> None:
+def test_each_peer_is_asked() -> None:
     node = Node()
     node.clock.now = 7
-    rules = {1: RULES, 2: Rule.CLOCK_REQUESTS, 3: Rule.TIMERS, 4: Rule.TIMERS - 1}
-    assert node.clocks.outgoing(rules) == [(2, RequestClock(7)), (3, ClockReport(node.clock.wall_ns()))]
+    assert node.clocks.outgoing([1, 2, 3]) == [(2, RequestClock(7)), (3, RequestClock(7))]
     assert node.clocks.due_ns == 7 + CHECK_NS
 
 
@@ -112,18 +111,7 @@ def test_delay_of_an_answer_does_not_set_the_estimate_back(node: Node) -> None:
 
 def test_handshake_gives_a_first_time_but_no_recent_reading() -> None:
     node = Node()
-    node.clocks.link_up(2, node.clock.true_ns() - HOUR, RULES)
-    assert node.error_ns() == -HOUR
-    assert node.clocks.awaits_answers
-
-
-def test_report_of_an_earlier_release_counts_until_the_next_is_due() -> None:
-    node = Node()
-    node.clocks.link_up(2, node.clock.true_ns() - HOUR, Rule.TIMERS)
-    node.clock.now += REPORT_NS + RECENT_NS
-    assert node.error_ns() == -HOUR
-    assert not node.clocks.awaits_answers
-    node.clock.now += 1
+    node.clocks.link_up(2, node.clock.true_ns() - HOUR)
     assert node.error_ns() == -HOUR
     assert node.clocks.awaits_answers
 

@@ -45,17 +45,13 @@ def test_session_continues_after_the_entries_of_the_caller(h: Harness) -> None:
     assert (proposal.session, proposal.sequence) == (position.session, 4)
 
 
-def test_adopted_attempt_is_repeated_unchanged_and_only_when_it_is_late(h: Harness) -> None:
+def test_adopted_attempt_is_not_sent_again_at_once(h: Harness) -> None:
     position, outcomes = lend(h), list[Appended | RaftError]()
     attempt = position.call(2, b"lent", FAR)
     h.proposals.resume(position)
     h.proposals.adopt(b"lent", 10, FAR + 20, outcomes.append)
-    assert not h.proposals.repeat(attempt.request_id, sent_before_ns=10)
-    assert not h.proposals.repeat(attempt.request_id + 1, sent_before_ns=11)
     assert h.proposals.outgoing(20, 1) == []
-    assert h.proposals.repeat(attempt.request_id, sent_before_ns=11)
-    assert h.proposals.outgoing(20, 1) == [position.call(3, b"lent", FAR)]
-    h.proposals.accepted(3, 7, 1)
+    h.proposals.accepted(attempt.request_id, 7, 1)
     assert outcomes == [Appended(7, 1)]
 
 

@@ -131,16 +131,6 @@ def test_first_release_is_accepted_by_stored_fingerprint() -> None:
     assert refusal_text(of_first_release(hello, b"another"), acceptor) is not None
 
 
-def test_new_directory_takes_the_fingerprint_of_a_peer() -> None:
-    """Not that of a client, and none that is the same everywhere."""
-    acceptor = node(1, types(TAKE), takes_fingerprint=True)
-    peer, client = (node(2, types(TAKE)).hello(role, 1) for role in ("control", "client"))
-    assert refusal_text(of_first_release(peer, b"another"), acceptor) is None
-    assert refusal_text(of_first_release(client, b"another"), acceptor) is not None
-    assert refusal_text(of_first_release(peer, EntryCodec(str).fingerprint), acceptor) is not None
-    assert refusal_text(of_first_release(peer, b""), acceptor) is not None
-
-
 def test_untyped_client_is_accepted() -> None:
     hello = node(2, EntryTypes(b"")).hello("client", 1)
     assert isinstance(check_hello(hello, node(1, types(TAKE)), None), Welcome)

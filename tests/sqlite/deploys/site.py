@@ -1,21 +1,11 @@
 """`Site`: three simulated hosts under a hold, each with a node and a caller of the same release."""
 
 from collections import Counter
-from contextlib import contextmanager
 from itertools import count
-from unittest.mock import patch
-
-from msgspec.structs import replace
 
 from tests.sqlite.deploys.edits import migration, release
 from totora import Client, ConfigurationError, RaftError, Settings
-from totora.raft.client import connection
-from totora.raft.core import versions
-from totora.rules import Rule
-from totora.schema.interface import Interface
 from totora.sim import Host, World
-
-FORMER_RULES = Rule.CHECKED_METHODS - 1
 
 
 def run(scenario, *, seed=1, size=3, hold=True, **settings):
@@ -30,22 +20,6 @@ def run(scenario, *, seed=1, size=3, hold=True, **settings):
             await world.stop_all()
 
     return World(seed, size=size, settings=Settings(hold=hold, segment_bytes=1 << 20, **settings)).run(main)
-
-
-def former_level():
-    """Let the nodes that start within this block know only the feature level of release 0.15.0."""
-    return patch.object(versions, "RULES", FORMER_RULES)
-
-
-@contextmanager
-def former_client(module):
-    """Let the clients that start within this block describe themselves as those of release 0.15.0 do."""
-    methods = module.Store.__totora_methods__
-    signature = methods.signature
-    queries = {name: each for name, each in signature.interface.calls.items() if not each.is_command}
-    former = replace(signature, methods_of="", interface=Interface(queries, {}))
-    with patch.dict(vars(methods), signature=former), patch.object(connection, "RULES", FORMER_RULES):
-        yield
 
 
 class Site:

@@ -6,6 +6,7 @@ from contextlib import closing
 import pytest
 
 from support.ports import free_addresses
+from tests.released.logs.stored_log import StoredLog, replays
 from tests.sqlite.deploys.edits import (
     CENTS,
     GUESTS,
@@ -16,7 +17,7 @@ from tests.sqlite.deploys.edits import (
     migration,
     release,
 )
-from tests.sqlite.deploys.site import former_level, run
+from tests.sqlite.deploys.site import run
 from totora import (
     Client,
     ConfigurationError,
@@ -40,16 +41,23 @@ async def start(site):
     await site.outcome(release(), lambda store: store.book("Emma"))
 
 
+async def load_level_14(log, site):
+    """Give the hosts the data of a cluster that release 0.15.0 has stopped."""
+    if log.is_recording:
+        await start(site)
+        await site.world.stop_all()
+    log.load(site.world, f"cluster of {len(site.world.hosts)}")
+
+
 @pytest.mark.slow
 @each_addition
-def test_addition_needs_a_mark_until_the_feature_level_is_in_force(addition):
+@replays("CHECKED_METHODS")
+def test_addition_needs_a_mark_until_the_feature_level_is_in_force(log, addition):
     async def scenario(site):
-        with former_level():
-            await start(site)
-        await site.deploy(release())
-        with pytest.raises(ConfigurationError, match=r"feature level 15 .*`totora finalize`"):
-            await site.restart(1, release(*addition))
-        await site.finalize()
+        await load_level_14(log, site)
+        with pytest.raises(ConfigurationError, match="feature level 15 "):
+            await site.start(release(*addition))
+        await site.start(release())
         await site.deploy(release(*addition))
 
     run(scenario)
@@ -103,15 +111,15 @@ def test_lone_node_without_a_hold_needs_no_marks(addition):
     both = release(MIGRATION, *addition)
 
     async def scenario(site):
-        with former_level():
-            await start(site)
-        await site.restart(1, both)
+        await load_level_14(log, site)
+        await site.start(both)
         assert (
             await site.outcome(both, lambda store: store.one("SELECT price FROM bookings WHERE id = ?", 1))
             == 0
         )
 
-    run(scenario, size=1, hold=False)
+    with StoredLog("CHECKED_METHODS") as log:
+        run(scenario, size=1, hold=False)
 
 
 def test_other_class_is_refused_for_its_commands():

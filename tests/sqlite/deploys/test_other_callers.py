@@ -4,7 +4,7 @@ import pytest
 
 from tests.machinery.marks import marked
 from tests.sqlite.deploys.edits import ADDITIONS, CENTS, GUESTS, NONE_TO_INT, PAY, line, method, release
-from tests.sqlite.deploys.site import former_client, former_level, run
+from tests.sqlite.deploys.site import run
 from totora import ConfigurationError, InvalidRequest, OutcomeUnknown
 from totora.sim import Cluster
 
@@ -102,44 +102,12 @@ def test_key_keeps_the_whole_result_whichever_release_asks_first(name, is_old_fi
 
 
 @pytest.mark.slow
-def test_second_form_of_a_result_needs_the_feature_level_and_then_requires_it():
-    new = release(*ADDITIONS["first item of a named tuple"].replacements)
-
-    def extend(store):
-        return store.extend(1, 3)
-
+def test_caller_gets_a_result_in_the_form_of_its_release():
     async def scenario(site):
-        with former_level():
-            await site.start(new)
-        await site.deploy(new)
-        error = await site.outcome(release(), extend)
-        assert isinstance(error, InvalidRequest)
-        assert "`totora finalize`" in str(error)
-        no_result = release(("exists(self) -> int", "exists(self) -> None"))
-        assert await site.outcome(no_result, lambda store: store.exists()) == 1
-        await site.finalize()
-        assert await site.outcome(release(), extend) == (3,)
-        await site.world.sleep(1)
-        await site.world.hosts[1].stop()
-        with former_level(), pytest.raises(ConfigurationError, match="upgrade totora here"):
-            await site.world.hosts[1].start()
+        await site.start(release(*ADDITIONS["first item of a named tuple"].replacements))
+        assert await site.outcome(release(), lambda store: store.extend(1, 3)) == (3,)
 
     run(scenario)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(("form", "value", "is_refused"), [("{}", "1.0", False), ("list[{}]", "[1.0]", True)])
-def test_whole_float_for_an_int_is_returned_or_refused_before_the_feature_level(form, value, is_refused):
-    nodes, caller = (returning(form.format(kind), value) for kind in ("float", "int"))
-
-    async def scenario(site):
-        with former_level():
-            await site.start(nodes)
-        outcome = await site.outcome(caller, book)
-        assert isinstance(outcome, InvalidRequest) if is_refused else outcome == 1
-        assert len(await site.outcome(nodes, rows)) == (not is_refused)
-
-    run(scenario, size=1)
 
 
 @pytest.mark.slow
@@ -204,38 +172,6 @@ def test_renamed_and_added_parameter_serve_the_former_callers():
         assert await site.outcome(new, rows) == [("Emma", 1)]
 
     run(scenario, size=1)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("more", [(), (line("#METHOD", "@query\n    def count(self) -> int: return 0"),)])
-def test_argument_of_a_client_of_the_former_totora_is_not_dropped(more):
-    new, caller = release(*GUESTS), release(*GUESTS, *more, ("CODE =", "CODE  ="))
-
-    async def scenario(site):
-        await site.start(release())
-        await site.restart(3, new)
-        await site.lead(1)
-        with former_client(caller):
-            await site.outcome(caller, lambda store: store.book("Emma", guests=4), first=3)
-        assert await site.outcome(new, lambda store: store.one(*GUESTS_OF_FIRST)) == 4
-
-    run(scenario)
-
-
-@pytest.mark.slow
-def test_refusal_of_a_client_with_an_addition_names_finalize():
-    async def scenario(site):
-        with former_level():
-            await site.start(release())
-        await site.deploy(release())
-        error = await site.outcome(release(*GUESTS), book)
-        assert isinstance(error, ConfigurationError)
-        assert "`totora finalize`" in str(error)
-        assert "finalize" not in str(
-            await site.outcome(release(("Store(", "Shop("), ("\nasync", "Store = Shop\nasync")), book)
-        )
-
-    run(scenario)
 
 
 @pytest.mark.slow

@@ -20,7 +20,7 @@ from tests.sqlite.deploys.edits import (
     migration,
     release,
 )
-from tests.sqlite.deploys.site import deploy_and_go_back, former_client, run
+from tests.sqlite.deploys.site import deploy_and_go_back, run
 from totora import ConfigurationError
 
 each_position = pytest.mark.parametrize("position", [0, 1, 2])
@@ -106,22 +106,6 @@ def test_new_member_with_other_changes_is_refused(edits, transport):
 @pytest.mark.parametrize("name", SAME_ENCODING)
 def test_edit_with_the_same_encoding_still_works(name, position):
     check([SAME_ENCODING[name]], position, ALL_RESULTS)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("name", SAME_ENCODING)
-def test_callers_of_the_former_totora_still_work(name):
-    old, new = release(*ALL_RESULTS), release(*ALL_RESULTS, *SAME_ENCODING[name].replacements)
-
-    async def scenario(site):
-        await site.start(old)
-        with former_client(old), former_client(new):
-            for id, module in (4, old), (5, new):
-                site.start_caller(id, module)
-            await site.deploy(new, 1)
-        await site.check()
-
-    run(scenario)
 
 
 @pytest.mark.parametrize("hold", [True, False])

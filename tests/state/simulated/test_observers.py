@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.machinery import probe
-from totora import Context, Table, Transactional, command
+from tests.machinery.simulated.releases import later_release
+from totora import ConfigurationError, Context, Table, Transactional, command
 from totora.classes.node.timers.timer_runner import TimerRunner
 from totora.classes.program.versions import Versions
 from totora.machines import Objects
@@ -86,16 +87,21 @@ def test_timer_without_a_registration_is_noticed(cluster):
 
 
 @pytest.mark.slow
-def test_leader_records_rules_that_a_later_command_needs(cluster):
-    reminders = cluster.attach(Reminders())
-    context = probe.runtime(cluster.host(1).running).state.machine.context
-    cluster.call(lambda _: reminders.note("first"))
-    cluster.advance(0.1)
-    assert library_of(context.raft.log.summary.machine_version) < RULES
-    context.local.group.depend_on(RULES)
-    cluster.call(lambda _: reminders.note("second"))
-    cluster.advance(0.1)
-    assert library_of(context.raft.log.summary.machine_version) == RULES
+def test_leader_records_rules_that_a_later_command_needs():
+    """From then on, the node cannot go back to a release that lacks them."""
+    with Cluster(1, machine=Reminders) as cluster:
+        with later_release():
+            reminders = cluster.start().attach(Reminders())
+            context = probe.runtime(cluster.host(1).running).state.machine.context
+            cluster.call(lambda _: reminders.note("first"))
+            cluster.advance(0.1)
+            assert library_of(context.raft.log.summary.machine_version) <= RULES
+            context.local.group.depend_on(RULES + 1)
+            cluster.call(lambda _: reminders.note("second"))
+            cluster.advance(0.1)
+            assert library_of(context.raft.log.summary.machine_version) == RULES + 1
+        with pytest.raises(ConfigurationError, match="upgrade totora here"):
+            cluster.restart()
 
 
 @pytest.mark.slow
@@ -106,20 +112,20 @@ def test_leader_records_the_latest_rules_when_its_state_comes_to_need_them(monke
 
     def with_latest_rules(versions):
         yield from needs(versions)
-        yield library_version(RULES), is_needed
+        yield library_version(RULES + 1), is_needed
 
     monkeypatch.setattr(Versions, "_needs", with_latest_rules)
-    with Cluster(1, machine=Reminders) as cluster:
+    with later_release(), Cluster(1, machine=Reminders) as cluster:
         cluster.start().leader()
         reminders = cluster.attach(Reminders())
         log = probe.runtime(cluster.host(1).running).state.machine.context.raft.log
         cluster.call(lambda _: reminders.note("first"))
         cluster.advance(0.1)
-        assert library_of(log.summary.machine_version) < RULES
+        assert library_of(log.summary.machine_version) <= RULES
         is_needed = True
         cluster.call(lambda _: reminders.note("second"))
         cluster.advance(0.1)
-        assert library_of(log.summary.machine_version) == RULES
+        assert library_of(log.summary.machine_version) == RULES + 1
 
 
 def timekeeper_of(runtime):

@@ -1,7 +1,4 @@
-"""Tests of rolling upgrades of totora (docs/design/rules.md).
-
-An entry has the same effect on all nodes, before and after the upgrade.
-"""
+"""Entries of release 0.1.0 keep their effect, and new ones follow the later rules (docs/design/rules.md)."""
 
 from __future__ import annotations
 
@@ -10,10 +7,10 @@ from typing import Any
 import pytest
 from msgspec import ValidationError
 
-from totora import ConfigurationError, Replicated, Settings, command, query
+from tests.released.logs.stored_log import replays
+from totora import ConfigurationError, Replicated, command, query
 from totora.machines import Objects
 from totora.objects import Dict, Locks
-from totora.raft.core import versions
 from totora.sim import Cluster
 
 pytestmark = pytest.mark.slow
@@ -118,21 +115,16 @@ def bound() -> Stock:
     return stock
 
 
-def test_nested_call_fails_under_new_rules(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+@replays("REFUSE_NESTED_CALLS")
+def test_nested_call_fails_under_new_rules(log) -> None:
     """Earlier entries keep their effect, even on a node that applies them again. That node sends no calls again."""
-    monkeypatch.setattr(versions, "RULES", 0)
-    with Cluster(
-        3, seed=1, machine=bound, settings=Settings(segment_bytes=64 << 10, snapshot_bytes=2_000)
-    ) as cluster:
-        stock = cluster.start().attach(Stock())
-        monkeypatch.undo()
-        for id in (2, 3, 1):
-            assert stock.add_twice.wait() == "done"
-            cluster.restart(id).leader()
-        cluster.settle()
-        length = cluster.status(1).last_index
+    with Cluster(3, seed=1, machine=bound) as cluster:
+        stock = cluster.attach(Stock())
+        if log.is_recording:
+            cluster.start()
+            assert [stock.add_twice.wait() for _ in range(3)] == ["done"] * 3
+        log.load(cluster.world, "own commands")
+        length = cluster.start().settle().status(1).last_index
         with pytest.raises(ConfigurationError, match=r"add\.direct"):
             stock.add_twice.wait()
         cluster.restart().settle()
@@ -145,16 +137,16 @@ def test_nested_call_fails_under_new_rules(
         assert "diverged" not in events
 
 
-def test_nested_dict_or_lock_call_is_refused(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+@replays("REFUSE_NESTED_CALLS")
+def test_nested_dict_or_lock_call_is_refused(log) -> None:
     """In 55eaf35 the call created a coroutine that was never awaited, and the command succeeded."""
-    monkeypatch.setattr(versions, "RULES", 0)
     with Cluster(3, seed=1, machine=shop) as cluster:
-        outside = cluster.start().attach(Shop())
-        assert [outside.sell.wait(how) for how in ("get", "put")] == ["sold", "sold"]
-        monkeypatch.undo()
-        cluster.restart().settle()
+        outside = cluster.attach(Shop())
+        if log.is_recording:
+            cluster.start()
+            assert [outside.sell.wait(how) for how in ("get", "put")] == ["sold", "sold"]
+        log.load(cluster.world, "other objects")
+        cluster.start().settle()
         refused = {
             "get": "prices.get",
             "put": "prices.put",
@@ -171,29 +163,27 @@ def test_nested_dict_or_lock_call_is_refused(
         assert "diverged" not in events
 
 
-def test_wrong_result_type_is_reported(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+@replays("CHECKED_RESULTS")
+def test_wrong_result_type_is_reported(log) -> None:
     """Replicas compare results. With 55eaf35 the result was an error of msgspec."""
-    monkeypatch.setattr(versions, "RULES", 0)
     with Cluster(1, machine=Sloppy) as cluster:
-        sloppy = cluster.start().attach(Sloppy())
-        with pytest.raises(ValidationError):
-            sloppy.add.wait()
-        monkeypatch.undo()
-        cluster.restart().settle()
+        if log.is_recording:
+            with pytest.raises(ValidationError):
+                cluster.start().attach(Sloppy()).add.wait()
+        log.load(cluster.world, "wrong type")
         with pytest.raises(ConfigurationError, match="took effect"):
-            sloppy.add.wait()
+            cluster.start().attach(Sloppy()).add.wait()
+        assert log.outcomes() == [ValidationError]
 
 
-def test_legacy_version_attribute_is_preserved(monkeypatch: pytest.MonkeyPatch) -> None:
+@replays("OWN_VERSION_ATTRIBUTE")
+def test_legacy_version_attribute_is_preserved(log) -> None:
     """55eaf35 stored the version of the program in an attribute with this name."""
-    monkeypatch.setattr(versions, "RULES", 0)
     with Cluster(1, machine=Document) as cluster:
-        document = cluster.start().attach(Document())
-        assert [document.edit.wait() for _ in range(2)] == [2, 3]
-        monkeypatch.undo()
-        cluster.restart()
-        assert document.edit.wait() == 4
+        if log.is_recording:
+            document = cluster.start().attach(Document())
+            assert [document.edit.wait() for _ in range(2)] == [2, 3]
+        log.load(cluster.world, "two edits")
+        assert cluster.start().attach(Document()).edit.wait() == 4
     with Cluster(1, machine=Document) as cluster:
         assert cluster.start().attach(Document()).edit.wait() == 1

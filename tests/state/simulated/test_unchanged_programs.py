@@ -15,7 +15,6 @@ from tests.classes.upgrades.bookings import Service, release
 from totora import Events, RepairFailed, Replicated, command, query
 from totora.classes.objects import Objects
 from totora.classes.plain.unsaved import CALLS
-from totora.raft.core import versions
 from totora.raft.storage.audit import AuditFile
 from totora.state.replica import replica
 
@@ -501,7 +500,7 @@ def test_installed_snapshot_is_compared():
         assert "cannot be restored" in service.host(3).running.status().diverged
 
 
-def test_log_of_a_cycle_is_compacted_after_the_upgrade(monkeypatch):
+def test_log_of_a_cycle_is_compacted():
     class Ring(Replicated):
         items: list[Any]
 
@@ -509,12 +508,6 @@ def test_log_of_a_cycle_is_compacted_after_the_upgrade(monkeypatch):
         def add(self, text: str) -> None:
             self.items += text, self.items
 
-    def compacts():
-        service.deploy(Ring, snapshot_bytes=2_000).ask(1, "add", "a" * 3_000)
-        return bool(service.advance(1).stop(1).events("snapshotted"))
-
     with Service(1) as service:
-        with monkeypatch.context() as patch:
-            patch.setattr(versions, "RULES", 3)
-            assert not compacts()
-        assert compacts()
+        service.deploy(Ring, snapshot_bytes=2_000).ask(1, "add", "a" * 3_000)
+        assert service.advance(1).stop(1).events("snapshotted")

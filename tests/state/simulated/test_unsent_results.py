@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
+from tests.released.logs.stored_log import replays
 from totora import ConfigurationError, RemoteError, Replicated, Transactional, command, evolved
-from totora.rules import Rule
 from totora.sim import Cluster
 
 pytestmark = pytest.mark.slow
@@ -67,8 +67,13 @@ def test_error_says_whether_the_command_took_effect(result, base):
 @pytest.mark.parametrize(
     ("result", "error"), [("without a copy", TypeError), ("in a renamed field", OverflowError)]
 )
-def test_earlier_rules_keep_the_error_that_replicas_compare(result, error, monkeypatch):
-    monkeypatch.setattr("totora.raft.core.versions.RULES", Rule.UNSENT_RESULTS - 1)
+@replays("UNSENT_RESULTS")
+def test_earlier_rules_keep_the_error_that_replicas_compare(log, result, error):
     kind = counter(Replicated, result)
-    with Cluster(1, machine=kind) as cluster, pytest.raises(error):
-        cluster.start().attach(kind()).add.wait()
+    with Cluster(1, machine=kind) as cluster:
+        if log.is_recording:
+            with pytest.raises(error):
+                cluster.start().attach(kind()).add.wait()
+        log.load(cluster.world, result)
+        cluster.start().settle()
+        assert log.outcomes() == [error]

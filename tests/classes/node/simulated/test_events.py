@@ -60,9 +60,7 @@ def test_history_of_models_is_encoded_in_steps():
     for _ in range(20):
         holds.hold.direct("a" * STEP_BYTES)
     (attribute,) = state_of(Holds).attributes.values()
-    assert (
-        len(list(attribute.part("Holds", getattr(holds, attribute.name), pytest.fail, sort_sets=False))) > 20
-    )
+    assert len(list(attribute.part("Holds", getattr(holds, attribute.name), sort_sets=False))) > 20
 
 
 @pytest.mark.slow

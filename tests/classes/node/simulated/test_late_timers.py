@@ -5,11 +5,10 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from tests.machinery.simulated.releases import logged
-from tests.objects.simulated.queues import required
+from tests.released.logs.stored_log import replays
 from totora import Context, Transactional, command
 from totora.classes.declaring import late_chains
 from totora.classes.declaring.late_chains import CHAINS_MAX, LINKS, LateChains
-from totora.raft.core import versions
 from totora.sim import Cluster
 
 SECOND = timedelta(seconds=1)
@@ -77,7 +76,6 @@ def test_timer_for_the_past_follows_those_that_are_due(cluster, kind):
     assert state(cluster).rung == ["due after 0", "meanwhile after 2"]
     warned = [each["command"] for each in logged(cluster.world, "timer_behind")]
     assert warned == ([] if kind in ("now", "catches up") else ["Chains.link"])
-    assert required(cluster) == {8}
 
 
 @pytest.mark.slow
@@ -87,12 +85,16 @@ def test_chain_that_catches_up_too_slowly_is_reported(cluster, monkeypatch):
 
 
 @pytest.mark.slow
-def test_rules_6_keep_their_order_but_warn(cluster, monkeypatch):
-    monkeypatch.setattr(versions, "RULES", 6)
-    run_chain(cluster, "same time", LINKS)
-    assert state(cluster).rung == [f"due after {LINKS + 1}", f"meanwhile after {LINKS + 1}"]
-    assert logged(cluster.world, "timer_behind")
-    assert required(cluster) == {6}
+@replays("FAIR_TIMERS")
+def test_rules_6_keep_their_order(log):
+    with Cluster(1, seed=1, machine=Chains) as cluster:
+        if log.is_recording:
+            run_chain(cluster, "same time", LINKS)
+        log.load(cluster.world, "chain")
+        assert state(cluster.start().settle()).rung == [
+            f"due after {LINKS + 1}",
+            f"meanwhile after {LINKS + 1}",
+        ]
 
 
 @pytest.mark.slow

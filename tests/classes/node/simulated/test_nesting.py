@@ -8,14 +8,13 @@ from pydantic import BaseModel
 
 from support.ports import free_addresses
 from support.waiting import HANG_S
+from tests.released.logs.stored_log import replays
 from totora import CommandFailed, Context, Events, InvalidRequest, Node, Replicated, Settings, command, query
 from totora.machines import Objects
 from totora.objects import Dict, Queue, Set
-from totora.rules import Rule
 from totora.schema.depth import DEPTH_MAX
 from totora.schema.models import encode
 from totora.sim import Cluster
-from totora.version_numbers import library_of
 
 pytestmark = pytest.mark.slow
 
@@ -68,7 +67,7 @@ class Documents(Replicated):
 
 
 def unchecked(cluster, depth, key=None):
-    """Append a call as a client of an earlier release does, and return its outcome."""
+    """Append a call without the check of the caller, and return its outcome."""
     call = b"\x92" + encode("Documents.put") + b"\x91" * depth + b"\xc0"
     entry = call if key is None else encode(["(keys).once", key, b"fingerprint", call])
 
@@ -83,10 +82,6 @@ def unchecked(cluster, depth, key=None):
             return error
 
     return cluster.call(send, at=1)
-
-
-def required_rules(cluster):
-    return library_of(cluster.advance(1).machine(1).group.version)
 
 
 @pytest.mark.parametrize(
@@ -120,32 +115,32 @@ def test_deeper_events_and_timers_are_refused(method):
     with Cluster(1, machine=Documents) as cluster:
         call = getattr(cluster.start().attach(Documents()), method)
         call.wait(DEPTH_MAX)
-        assert required_rules(cluster) < Rule.DEPTH_LIMIT
         with pytest.raises(InvalidRequest, match="more than 200 levels"):
             call.wait(DEPTH_MAX + 1)
-        assert required_rules(cluster) == Rule.DEPTH_LIMIT
 
 
 @pytest.mark.parametrize("key", [None, "k"])
-def test_nodes_refuse_what_an_earlier_client_sends(key):
+def test_nodes_refuse_what_a_caller_has_not_checked(key):
     with Cluster(1, machine=Documents) as cluster:
         documents = cluster.start().attach(Documents())
         assert documents.count.wait() == 0
         for depth in (DEPTH_MAX + 1, 50_000):
             assert "more than 200 levels" in str(unchecked(cluster, depth, key))
         unchecked(cluster, DEPTH_MAX, key)
-        assert (documents.count.wait(), required_rules(cluster)) == (1, Rule.DEPTH_LIMIT)
+        assert documents.count.wait() == 1
 
 
-def test_data_of_earlier_rules_has_no_limit(monkeypatch):
+@replays("DEPTH_LIMIT")
+def test_data_of_earlier_rules_has_no_limit(log):
     with Cluster(1, machine=Documents) as cluster:
-        with monkeypatch.context() as patch:
-            patch.setattr("totora.raft.core.versions.RULES", Rule.DEPTH_LIMIT - 1)
-            documents = cluster.start().attach(Documents())
+        documents = cluster.attach(Documents())
+        if log.is_recording:
+            cluster.start()
             documents.emit.wait(DEPTH_MAX + 20)
             documents.put_later.wait(DEPTH_MAX + 20)
             unchecked(cluster, DEPTH_MAX + 20)
-        cluster.restart().advance(40)
+        log.load(cluster.world, "deep values")
+        cluster.start().advance(40)
         assert documents.count.wait() == 2
         assert next(documents.changes.listen(0)).value == nested(DEPTH_MAX + 20)
         Objects([Documents()]).restore(cluster.machine(1).snapshot())

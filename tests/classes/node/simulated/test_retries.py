@@ -10,13 +10,12 @@ import msgspec
 import pytest
 from pydantic import BaseModel
 
+from tests.released.logs.stored_log import replays
 from totora import KeyReused, OutcomeUnknown, Replicated, command
 from totora.classes.declaring import idempotency
 from totora.machines import Objects
 from totora.objects import Dict, Queue, Set
-from totora.rules import Rule
 from totora.sim import Cluster
-from totora.version_numbers import library_of
 
 pytestmark = pytest.mark.slow
 
@@ -109,32 +108,36 @@ def test_order_does_not_matter_in_and_around_keys():
         require_match(calls.take_keys, "a", *(({Point(n): 1 for n in order}, {}) for order in ORDERS))
         require_match(calls.take_keys, "b", *(({}, {frozenset(order): 1}) for order in ORDERS))
         require_match(calls.take_keys, "c", *(({Point(1): dict.fromkeys(order)}, {}) for order in ORDERS))
-        assert library_of(cluster.advance(1).machine(1).group.version) == Rule.UNORDERED_RETRIES
 
 
-def test_usual_calls_do_not_require_new_rules():
+def test_order_of_a_list_matters():
     cluster, (calls, *_) = started()
     with cluster:
         require_match(calls.take, "a", *([{"b": set(order), "a": 1.0}] for order in ORDERS))
         with pytest.raises(KeyReused):
-            calls.take.using(key="a").wait({"b": [16, 8, 0], "a": 1.0})  # The order of a list matters.
-        assert library_of(cluster.advance(1).machine(1).group.version) == Rule.TIMERS
+            calls.take.using(key="a").wait({"b": [16, 8, 0], "a": 1.0})
 
 
-@pytest.mark.parametrize(
-    ("rules", "error", "executions"),
-    [(Rule.KEY_BEFORE_OUTCOME, PermissionError, 1), (Rule.KEY_BEFORE_OUTCOME - 1, UnicodeEncodeError, 3)],
-)
-def test_key_of_an_error_with_a_lone_surrogate(rules, error, executions, monkeypatch):
-    """Entries with earlier rules keep their effect."""
-    monkeypatch.setattr("totora.raft.core.versions.RULES", int(rules))
+def fail_three_times(calls, error):
+    for _ in range(3):
+        with pytest.raises(error):
+            calls.fail.using(key="k").wait(r'"\ud83d"')
+
+
+def test_key_of_an_error_with_a_lone_surrogate():
     cluster, (calls, *_) = started()
     with cluster:
-        for _ in range(3):
-            with pytest.raises(error):
-                calls.fail.using(key="k").wait(r'"\ud83d"')
-        assert calls.take.wait(None) == executions + 1
-        assert library_of(cluster.advance(1).machine(1).group.version) >= rules * (executions == 1)
+        fail_three_times(calls, PermissionError)
+        assert calls.take.wait(None) == 2
+
+
+@replays("KEY_BEFORE_OUTCOME")
+def test_earlier_rules_record_no_key_for_an_error_with_a_lone_surrogate(log):
+    with Cluster(1, machine=Calls) as cluster:
+        if log.is_recording:
+            fail_three_times(cluster.start().attach(Calls()), UnicodeEncodeError)
+        log.load(cluster.world, "lone surrogate")
+        assert cluster.start().attach(Calls()).take.wait(None) == 4
 
 
 class Failing(Replicated):
@@ -143,10 +146,7 @@ class Failing(Replicated):
         raise getattr(builtins, name)("why")
 
 
-@pytest.mark.parametrize("rules", [Rule.KEYED_STOP_ITERATION - 1, Rule.KEYED_STOP_ITERATION])
-def test_key_does_not_change_the_error(rules, monkeypatch):
-    monkeypatch.setattr("totora.raft.core.versions.RULES", int(rules))
-
+def test_key_does_not_change_the_error():
     def error_of(call, name):
         with pytest.raises(Exception, match=r"why|StopIteration") as raised:
             call.wait(name)
@@ -156,9 +156,21 @@ def test_key_does_not_change_the_error(rules, monkeypatch):
         fail = cluster.start().attach(Failing()).fail
         for name in "StopIteration", "StopAsyncIteration", "RuntimeError", "KeyError", "TimeoutError":
             expected = error_of(fail, name)
-            if name == "StopIteration" and rules < Rule.KEYED_STOP_ITERATION:
-                expected = RuntimeError, type(None)
             assert [error_of(fail.using(key=name), name) for _ in range(2)] == [expected, expected], name
+
+
+@replays("KEYED_STOP_ITERATION")
+def test_earlier_rules_keep_stop_iteration_as_a_runtime_error(log):
+    with Cluster(1, machine=Failing) as cluster:
+        fail = cluster.attach(Failing()).fail.using(key="k")
+        if log.is_recording:
+            cluster.start()
+            with pytest.raises(RuntimeError):
+                fail.wait("StopIteration")
+        log.load(cluster.world, "with a key")
+        cluster.start()
+        with pytest.raises(RuntimeError, match="StopIteration"):
+            fail.wait("StopIteration")
 
 
 def test_key_is_recorded_whatever_prevents_the_encoding_of_its_outcome(monkeypatch):

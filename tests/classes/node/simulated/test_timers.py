@@ -9,9 +9,10 @@ from uuid import UUID
 
 import pytest
 
+from tests.released.logs.stored_log import StoredLog, replays
 from totora import Context, Events, Replicated, Settings, command
 from totora.classes.objects import Objects
-from totora.errors import Compacted, KeyReused, VersionTooNew
+from totora.errors import Compacted, KeyReused
 from totora.sim import FAULTS, Cluster
 from totora.sim.env.clock import EPOCH_NS, S
 from totora.sim.env.gate import spend_command_time
@@ -20,6 +21,8 @@ from totora.sim.world import World
 
 DAYS_NS = 3 * 86_400 * S
 HISTORY = 4
+BEFORE_OUTAGE = 5
+"""The last index before the outage in the stored log of rules 6."""
 
 
 class Alarms(Replicated):
@@ -224,53 +227,58 @@ def test_pause_does_not_set_the_time_back(transport):
 # -- timers
 
 
-def test_timers_catch_up_in_the_order_of_their_times(monkeypatch):
-    """With rules 6, also those that are set for the past."""
-    monkeypatch.setattr("totora.raft.core.versions.RULES", 6)
-    cluster, alarms = started()
-    with cluster:
-        alarms.set.wait("5.5", 5.5)
-        alarms.repeat.wait(alarms.now.wait(), 0)
-        cluster.lose_power(*cluster.ids).advance(10).start()
-        cluster.expect(lambda: len(rung(cluster, 1)) == 8, "the timers run", within=5)
-        assert rung(cluster, 1) == ["0", "1", "2", "3", "4", "5", "5.5", "6"]
+def catch_up_after_an_outage(cluster):
+    """Let a chain of timers and a single one become due while the node is down. Returns the last index before that."""
+    alarms = cluster.start().settle().attach(Alarms())
+    alarms.set.wait("5.5", 5.5)
+    alarms.repeat.wait(alarms.now.wait(), 0)
+    last_index = cluster.status(1).commit_index
+    cluster.kill(1).advance(10).start()
+    cluster.expect(lambda: len(rung(cluster, 1)) == 8, "the timers run", within=5)
+    return last_index
 
 
-@pytest.mark.slow
-def test_entries_with_rules_5_keep_their_effect(monkeypatch):
-    """A listed timer overtakes a later set one, and a time that is ahead passes at 99 %."""
-    monkeypatch.setattr("totora.raft.core.versions.RULES", 5)
-    cluster, alarms = started()
-    with cluster:
-        alarms.set.wait("5.5", 5.5)
-        alarms.repeat.wait(alarms.now.wait(), 0)
-        cluster.lose_power(*cluster.ids).advance(10).start()
-        cluster.expect(lambda: len(rung(cluster, 1)) == 8, "the timers run", within=5)
-        assert rung(cluster, 1)[:4] == ["0", "1", "5.5", "2"]
-        before = alarms.now.wait()
-        assert abs(error_s(cluster, before)) < 1
-        for id in cluster.ids:
-            cluster.host(id).shift_clock(-DAYS_NS)
-        cluster.advance(10)
-        assert 9.9 <= (alarms.now.wait() - before).total_seconds() < 10
+@replays("FAIR_TIMERS")
+def test_timers_of_rules_6_catch_up_in_the_order_of_their_times(log):
+    """That includes those that are set for the past."""
+    with Cluster(1, seed=1, machine=Alarms) as cluster:
+        if log.is_recording:
+            assert catch_up_after_an_outage(cluster) == BEFORE_OUTAGE
+        log.load(cluster.world, "outage")
+        assert rung(cluster.start().settle(), 1) == ["0", "1", "2", "3", "4", "5", "5.5", "6"]
 
 
-@pytest.mark.slow
-def test_skipped_entry_removes_the_timer_that_it_would_execute(monkeypatch):
-    monkeypatch.setattr("totora.raft.core.versions.RULES", 6)  # Later, no new timer precedes one that is due.
+@replays("TIMERS_IN_ORDER")
+def test_listed_timer_of_rules_5_overtakes_one_that_is_set_later(log):
+    with Cluster(1, seed=1, machine=Alarms) as cluster:
+        if log.is_recording:
+            catch_up_after_an_outage(cluster)
+        log.load(cluster.world, "outage")
+        assert rung(cluster.start().settle(), 1)[:4] == ["0", "1", "5.5", "2"]
 
-    def run(skipped):
-        with Cluster(1, seed=1, machine=Alarms, settings=Settings(skip_entries=skipped)).start() as cluster:
-            alarms = cluster.settle().attach(Alarms())
-            alarms.set.wait("5.5", 5.5)
-            alarms.repeat.wait(alarms.now.wait(), 0)
-            last_index = cluster.status(1).commit_index
-            cluster.lose_power(1).advance(10).start().advance(5)
-            return last_index, rung(cluster, 1)
 
-    last_index, _ = run(())
+@replays("BOUNDED_TIME")
+def test_time_of_rules_5_that_is_ahead_passes_at_99_percent(log):
+    with Cluster(1, seed=1, machine=Alarms) as cluster:
+        if log.is_recording:
+            alarms = cluster.start().settle().attach(Alarms())
+            alarms.now.wait()
+            cluster.host(1).shift_clock(-DAYS_NS)
+            cluster.advance(10)
+            alarms.now.wait()
+        log.load(cluster.world, "clock set back")
+        cluster.start().settle()
+        before, after = log.outcomes()
+        assert 9.9 <= (after - before).total_seconds() < 10
+
+
+def test_skipped_entry_removes_the_timer_that_it_would_execute():
+    """Only under rules 6 does a new timer precede one that is due, so that an entry executes another than it names."""
     # After the first entry of the term follow those for "1" and "5.5". The second of them would execute "2".
-    assert run((last_index + 3,))[1] == ["0", "1", "5.5"]
+    settings = Settings(skip_entries=(BEFORE_OUTAGE + 3,))
+    with Cluster(1, seed=1, machine=Alarms, settings=settings) as cluster:
+        StoredLog("FAIR_TIMERS").load(cluster.world, "outage")
+        assert rung(cluster.start().settle(), 1) == ["0", "1", "5.5"]
 
 
 @pytest.mark.slow
@@ -447,11 +455,3 @@ def test_restored_cluster_continues_timers_and_repeats_no_id():
         assert [name for name, _ in host.machine.objects["Alarms"].rung] == ["new", "kept"]
 
     World(1, size=0, joiners=3, machine=lambda: Objects([Alarms()])).run(continue_from_backup)
-
-
-@pytest.mark.slow
-def test_key_is_refused_by_a_cluster_of_the_previous_release(monkeypatch):
-    monkeypatch.setattr("totora.raft.core.versions.RULES", 3)
-    cluster, alarms = started(1)
-    with cluster, pytest.raises(VersionTooNew, match="every member: the cluster still runs an older one"):
-        alarms.note.using(key="k").wait("a")

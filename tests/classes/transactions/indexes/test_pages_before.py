@@ -80,4 +80,3 @@ def test_command_on_every_node_needs_the_rule(uses_index):
             rows.turn.direct(uses_index)
         execution.rules = Rule.PAGES_BEFORE
         rows.turn.direct(uses_index)
-    assert objects.group.used_rules == Rule.PAGES_BEFORE

@@ -59,20 +59,6 @@ def test_node_waits_as_long_as_its_client(size):
 
 
 @pytest.mark.slow
-def test_client_asks_a_node_of_an_earlier_release_again(monkeypatch):
-    """Such a node has rules 5, and does not remember the timeout of a client."""
-    monkeypatch.setattr("totora.raft.core.versions.RULES", 5)
-    forgotten = property(lambda self: 0, lambda self, value: None)
-    monkeypatch.setattr("totora.raft.links.streams.Accepted.waits_until_ns", forgotten, raising=False)
-
-    async def scenario(world, importer):
-        assert await backlog(importer, 60) == list(range(1, 201))
-        assert await importer.total() == 200
-
-    run(scenario)
-
-
-@pytest.mark.slow
 def test_call_ends_at_its_timeout():
     async def scenario(world, importer):
         began_s = world.loop.time()

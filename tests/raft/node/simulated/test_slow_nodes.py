@@ -7,8 +7,6 @@ import pytest
 from tests.machinery import probe
 from tests.machinery.sizes import sized
 from totora.config import Settings
-from totora.raft.core import versions
-from totora.raft.core.messages import HealthReport
 from totora.raft.node.health.delays import CALL_NAMES_MAX
 from totora.sim import Cluster
 from totora.sim.env.gate import Gate
@@ -126,25 +124,6 @@ def test_preferred_member_returns_after_a_penalty_that_doubles():
             await asyncio.sleep(penalty_s - 10)
             assert preferred.role == "follower"
             await world.until(lambda: preferred.role == "leader", within_s=15)
-
-    World(1).run(scenario)
-
-
-@pytest.mark.parametrize(("priority", "successor"), [(0, 2), (5, 1)])
-def test_earlier_release_gets_no_reports_or_leadership(monkeypatch, priority, successor):
-    async def scenario(world):
-        first, second, old = world.hosts.values()
-        first.priority = priority
-        with monkeypatch.context() as patch:
-            patch.setattr(versions, "RULES", 3)
-            await old.start()
-        reports: list[HealthReport] = []
-        probe.runtime(old.running).reported = lambda _, report: reports.append(report)
-        await asyncio.gather(first.start(), second.start())
-        await asyncio.sleep(6)
-        await first.running.transfer(1)
-        await block(lambda: [first], 9)
-        assert (world.leader().id, reports) == (successor, [])
 
     World(1).run(scenario)
 
