@@ -12,6 +12,7 @@ from totora import NodeStatus, PeerStatus, RaftError, Unavailable
 from totora.cli.commands.status import report
 from totora.raft.client.diagnosis import describe_margins, diagnose, why_unavailable
 from totora.raft.wire.handshake import EMPTY_MEMBER
+from totora.reasons import Reason
 from totora.types import RoleName
 
 NODES = {1: ("127.0.0.1", 7001), 2: ("127.0.0.1", 7002), 3: ("node-three.example.org", 7003)}
@@ -77,10 +78,8 @@ def test_missing_leader_is_explained() -> None:
 
 
 def test_missing_leader_is_reported_once() -> None:
-    waiting: dict[int, NodeStatus | RaftError] = {
-        1: status(1, why="no leader is known in term 7: an election is due")
-    }
-    assert why_unavailable(waiting) == "no leader is known in term 7: an election is due"
+    why = "no leader is known in term 7: an election is due"
+    assert why_unavailable({1: status(1, why=why, reasons=((why, Reason.NO_LEADER),))}) == why
     assert why_unavailable({1: status(1)}) == "there is no leader"
 
 
@@ -153,22 +152,31 @@ def test_outdated_node_list() -> None:
 
 def empty(id: int) -> NodeStatus:
     why = f"node {id} waits to be added to a cluster"
-    return status(id, member=None, last_index=0, commit_index=0, cluster_id=None, why=why)
+    return status(
+        id,
+        member=None,
+        last_index=0,
+        commit_index=0,
+        cluster_id=None,
+        why=why,
+        reasons=((why, Reason.WAITS_TO_BE_ADDED),),
+    )
 
 
 CLAIMED = PeerStatus(id=3, address="10.0.0.3:7000", linked=False, refused=f"node 3 {EMPTY_MEMBER}: restore")
+CLAIMS = ((CLAIMED.refused, Reason.EMPTY_MEMBER),)
 
 
 @pytest.mark.parametrize("role", ["leader", "pre-candidate"])
 def test_member_that_was_not_restored_does_not_wait_to_be_added(role: RoleName) -> None:
-    found = diagnose({2: status(2, role, peers=(FOLLOWERS[0], CLAIMED)), 3: empty(3)})
+    found = diagnose({2: status(2, role, peers=(FOLLOWERS[0], CLAIMED), reasons=CLAIMS), 3: empty(3)})
     assert CLAIMED.refused in found
     assert not any("waits to be added" in each for each in found)
     assert all("unless it was left out of a restore" in each for each in found if "members remove" in each)
 
 
 def test_former_cluster_does_not_claim_an_empty_node() -> None:
-    old = status(2, "pre-candidate", cluster_id="old", peers=(CLAIMED,))
+    old = status(2, "pre-candidate", cluster_id="old", peers=(CLAIMED,), reasons=CLAIMS)
     waits, mixed = diagnose({1: status(1, "leader"), 2: old, 3: empty(3)}, NODES)
     assert (waits, "one was restored" in mixed) == (empty(3).why, True)
 
@@ -215,7 +223,9 @@ def test_refused_peers_and_volatile_nodes() -> None:
 def test_stopped_and_slow_nodes_are_reported(nodes):
     slow = "node 2 has a slow disk", "node 2 took 1.00 s to execute Sort"
     peers = FOLLOWERS[0], msgspec.structs.replace(FOLLOWERS[1], linked=False)
-    leader = status(2, "leader", peers=peers, why=slow[0], slow=slow)
+    leader = status(
+        2, "leader", peers=peers, why=slow[0], slow=slow, reasons=((slow[1], Reason.FINISHED_CALL),)
+    )
     assert diagnose(HEALTHY | {2: leader, 3: REFUSED}, nodes) == [
         "node 3: connection refused",
         slow[0],

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 import re
 import traceback
 from collections import Counter
@@ -333,19 +332,6 @@ class Deploy:
             if refusal := await self.hosts.start(id, program):
                 raise Failure("allowed release refused", f"node {id}, after a refused one: {refusal}")
             await self.hosts[id].stop()
-
-    async def upgrade_totora(self):
-        """The program stays. A restart and calls come while the leader copies the rows for the first catalog."""
-        rng = random.Random(self.plan.seed)
-        for host in range(self.plan.size):
-            await self.restart(Step(rng.choice(("restart", "kill", "lag")), host, None, rng.randrange(10**6)))
-        if self.plan.holds:
-            await self.hosts.finalize()
-        for action in "call", rng.choice(("kill", "crash", "snapshot", "lead", "restore", "replace")), "call":
-            await getattr(self, action)(Step(action, rng.randrange(3), None, rng.randrange(10**6)))
-        if not await self.hosts.until(lambda: any(each[2] == "catalog_stored" for each in self.world.log)):
-            raise Failure("upgrade not completed", self.hosts.any_node().status())
-        await self.check()
 
     # -- steps
 

@@ -17,7 +17,6 @@ try:
     from totora.offline import restoring
     from totora.offline.backup import BackupWriter, open_backup
     from totora.offline.download import back_up
-    from totora.raft.core import versions
 except ModuleNotFoundError:  # This also runs with release 0.7.0.
     from totora.aio.remote.backup import back_up
     from totora.storage import restoring

@@ -16,7 +16,18 @@ from support.waiting import run
 from tests.machinery.backups import NOW_NS, copied, restored
 from tests.machinery.nodes import QUICK, running
 from tests.released.logs.stored_log import StoredLog
-from totora import Address, Client, Compacted, ConfigurationError, Node, NodeId, Replicated, Settings, command
+from totora import (
+    Address,
+    Client,
+    Compacted,
+    ConfigurationError,
+    Node,
+    NodeId,
+    Replicated,
+    Settings,
+    command,
+    rules,
+)
 from totora.classes.declaring.listing import Handle
 from totora.machines import Objects as Machine
 from totora.objects import Dict, Locks, Queue
@@ -25,7 +36,6 @@ from totora.offline.backup import BackupWriter, open_backup
 from totora.offline.download import back_up
 from totora.offline.rescue import rescue
 from totora.raft.system.disk import RealDisk
-from totora.rules import OLDEST_RULES
 from totora.sim import World
 from totora.sim.env.disk import MemoryDisk
 
@@ -238,7 +248,7 @@ def test_copies_of_rules_0_and_1_have_the_original_state(rule, last_result, stor
             rescue(host.disk, world.fork(), segment_bytes, NOW_NS)
         document = await start(world)
         assert await document.edit() == last_result + 1
-        assert host.raft.log.summary.rules >= OLDEST_RULES, "a hold keeps no level below the oldest"
+        assert host.raft.log.summary.rules >= rules.OLDEST_RULES, "a hold keeps no level below the oldest"
 
     with StoredLog(rule) as log:
         World(1, size=1, joiners=1, settings=Settings(segment_bytes=64 << 10, hold=True)).run(scenario)

@@ -10,7 +10,6 @@ from typing import Any
 from tests.sqlite.words import Words
 from tests.state.stored.ledgers import Ledger
 from totora import Replicated, Service, Settings, SqliteMachine, command, query
-from totora.raft.core import versions
 from totora.state.replica.repairing import replaced
 
 
@@ -98,7 +97,6 @@ def use_other_sqlite():
 if "KIND" in os.environ:
     use_other_sqlite()
     replaced.FILES_MAX = replaced.FILES_MIN
-    versions.RULES = cause("rules", versions.RULES)
     state, settings = KINDS[os.environ["KIND"]](), Settings(segment_bytes=1 << 16)
     service = (
         Service(state, settings=settings)

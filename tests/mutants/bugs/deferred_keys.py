@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug, Mistake
-from totora.sqlite.methods.proposer import Proposer
 from totora.sqlite.methods.recording import RecordingConnection
 
 __all__ = ["BUGS"]
@@ -22,11 +21,5 @@ BUGS: Final = (
         "Each command leaves SQLite's count of violations at zero.",
         "test_method_must_leave_no_violation",
         (RecordingConnection.record, "raise error", "pass"),
-    ),
-    _bug(
-        "deferred_key_before_its_rules_are_required",
-        "The log requires rules 12 before a record defines a deferred key.",
-        "test_first_deferred_key_waits_for_all_members_and_lets_the_log_require_rules_12",
-        (Proposer._end, "group.needed_rules >", "0 >"),
     ),
 )

@@ -18,6 +18,7 @@ from totora.classes.program.edits.release_diff import ReleaseDiff
 from totora.classes.program.edits.type_diff import TypeDiff
 from totora.classes.program.previous_release import PreviousRelease
 from totora.classes.program.usability import Usability
+from totora.raft.core import versions
 from totora.raft.storage.identity import DataDirectory
 from totora.raft.wire import handshake, json_datagrams
 from totora.schema import additions, migration_history
@@ -257,5 +258,26 @@ BUGS: Final = (
         ),
         "test_key_keeps_the_whole_result_whichever_release_asks_first",
         "design/schemas.md#sqlite-methods",
+    ),
+    _bug(
+        "hold_keeps_a_level_below_the_oldest",
+        "A leader appends nothing below the oldest feature level, even with a hold.",
+        (versions.next_rules, "max(state.oldest_rules, ", "max(0, "),
+        "test_leader_continues_an_old_log_at_the_oldest_level",
+        "design/rules.md#the-oldest-level",
+    ),
+    _bug(
+        "absent_member_keeps_a_level_below_the_oldest",
+        "A leader appends nothing below the oldest feature level, even while a member is down.",
+        (versions.final_rules, "max(state.oldest_rules, library_of", "max(library_of"),
+        "test_leader_continues_an_old_log_at_the_oldest_level",
+        "design/rules.md#the-oldest-level",
+    ),
+    _bug(
+        "first_entry_has_a_level_below_the_oldest",
+        "The first entry of a cluster has at least the oldest feature level.",
+        (versions.final_rules, "max(state.oldest_rules, min(state", "max(0, min(state"),
+        "test_new_cluster_appends_nothing_below_the_oldest_level",
+        "design/rules.md#the-oldest-level",
     ),
 )

@@ -101,7 +101,8 @@ def test_rules_6_keep_their_effect(log, ending):
         log.load(cluster.world, ending)
         letters = [] if ending == "exit" else [(1, 8, "delivered 8 times and never done")]
         assert cluster.start().settle().call(lambda _: listed(jobs)) == letters
-        assert b"(endings)" not in b"".join(cluster.machine(1).snapshot())
+        endings = cluster.machine(1).objects["Queue.(endings)"]
+        assert (endings.returns, endings.last_leases, endings.errors) == ({}, {}, {})
 
 
 def wait_and_die(cluster, jobs, count):

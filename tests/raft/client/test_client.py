@@ -33,6 +33,7 @@ from totora.raft.client import connection, progress
 from totora.raft.client.client_stream import LATE, ClientEnd
 from totora.raft.core.messages import RequestVote
 from totora.raft.wire.handshake import Welcome, encode_handshake
+from totora.rules import RULES
 
 pytestmark = pytest.mark.slow
 
@@ -68,7 +69,10 @@ def test_fails_over_from_silent_node(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario() -> None:
         async with (
             answering(nodes[1], responds_with(b"")),
-            answering(nodes[2], responds_with(b"".join(encode_handshake(Welcome(1, None, 2, b"", 1, 0))))),
+            answering(
+                nodes[2],
+                responds_with(b"".join(encode_handshake(Welcome(1, None, 2, b"", 1, 0, rules=RULES)))),
+            ),
             Node(1, {1: nodes[3]}, entry_type=str, settings=QUICK, data_dir=":memory:") as node,
             client_of(nodes, 1) as client,
         ):
@@ -121,13 +125,13 @@ def test_timeout_grows_for_each_slow_node(
     [
         framed(RequestVote(1, 2, 3, 4)),
         b"\xff" * 64,
-        b"".join(encode_handshake(Welcome(1, None, 1, b"", 1, 0))),
+        b"".join(encode_handshake(Welcome(1, None, 1, b"", 1, 0, rules=RULES))),
     ],
     ids=["a vote", "garbage", "another welcome"],
 )
 def test_fails_over_after_protocol_error(answer: bytes) -> None:
     nodes = free_addresses(2)
-    welcome = b"".join(encode_handshake(Welcome(1, None, 1, b"", 1, 0)))
+    welcome = b"".join(encode_handshake(Welcome(1, None, 1, b"", 1, 0, rules=RULES)))
 
     async def scenario() -> None:
         async with (

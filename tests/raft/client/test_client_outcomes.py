@@ -32,6 +32,7 @@ from totora.raft.core.messages import Propose
 from totora.raft.wire import codec
 from totora.raft.wire.frames import FRAME_BYTES_MAX, FrameReader
 from totora.raft.wire.handshake import Refusal, Welcome, decode_hello, encode_handshake
+from totora.rules import RULES
 
 # -- what is certain -------------------------------------------------------------------------------
 
@@ -75,7 +76,7 @@ class Swallowing:
                         self.swallowed.append(message)
                 else:
                     decode_hello(header)
-                    writer.write(b"".join(encode_handshake(Welcome(1, None, 1, b"", 1, 0))))
+                    writer.write(b"".join(encode_handshake(Welcome(1, None, 1, b"", 1, 0, rules=RULES))))
                     greeted = True
 
 
@@ -253,7 +254,7 @@ def test_client_pins_first_cluster_id(tmp_path: Path) -> None:
 def test_client_waits_for_bootstrap(tmp_path: Path) -> None:
     """This may be an empty node at the address of the right one, so it must not get requests of an old session."""
     nodes = free_addresses(1)
-    welcome = Welcome(1, None, 1, b"", 1, 0)
+    welcome = Welcome(1, None, 1, b"", 1, 0, rules=RULES)
 
     async def scenario() -> None:
         async with client_of(nodes) as client:

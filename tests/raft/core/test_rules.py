@@ -2,13 +2,8 @@
 
 from __future__ import annotations
 
-import pytest
-
-from totora.config import Settings
 from totora.raft.core.batch import Batch, Kind, join_payloads
 from totora.raft.core.summary import LogSummary
-from totora.rules import OLDEST_RULES, RULES
-from totora.version_numbers import library_of
 
 from .changes import ask, wanted
 from .cluster import Cluster
@@ -98,68 +93,3 @@ def test_summary_has_rules_of_last_batch() -> None:
     assert summary.rules == 1
     summary.truncate_after(1)
     assert summary.rules == 0
-
-
-# -- the oldest level
-
-
-def require_oldest_level(batches: list[Batch]) -> None:
-    """Check that the batches have at least the oldest level, and that a node must know it to apply them."""
-    assert batches[-1].kind == Kind.ENTRIES
-    assert min(each.rules for each in batches) >= OLDEST_RULES, (
-        "a leader appends nothing below the oldest level"
-    )
-    assert {library_of(each.machine_version) for each in batches} == {OLDEST_RULES}
-
-
-@pytest.mark.parametrize("hold", [False, True])
-@pytest.mark.parametrize("third", [RULES, 0], ids=["this release", "unknown level"])
-def test_new_cluster_appends_nothing_below_the_oldest_level(third: int, hold: bool) -> None:
-    c = Cluster(
-        3,
-        settings=Settings(hold=hold),
-        machine_versions=dict.fromkeys((1, 2, 3), 1),
-        rules={1: RULES, 2: RULES, 3: third},
-        oldest_rules=OLDEST_RULES,
-    )
-    c.elect(1)
-    c.advance(150)
-    c.propose(1, b"x")
-    require_oldest_level(c.log(1))
-
-
-@pytest.mark.parametrize("hold", [False, True])
-@pytest.mark.parametrize("upgraded", [(1, 2), (1, 2, 3)], ids=["one is down", "all run"])
-@pytest.mark.parametrize("former", [0, OLDEST_RULES - 1])
-def test_leader_continues_an_old_log_at_the_oldest_level(
-    former: int, upgraded: tuple[int, ...], hold: bool
-) -> None:
-    """The uncommitted entries of that log keep their level, and are committed."""
-    ids = 1, 2, 3
-    c = Cluster(
-        3,
-        settings=Settings(hold=hold),
-        machine_versions=dict.fromkeys(ids, 1),
-        rules=dict.fromkeys(ids, former),
-    )
-    c.elect(1)
-    c.advance(150)
-    c.crash(2)
-    c.crash(3)
-    c.propose(1, b"uncommitted")
-    old = list(c.log(1))
-    assert c.nodes[1].state.commit_index < old[-1].last_index
-    c.crash(1)
-
-    c.oldest_rules = OLDEST_RULES
-    for id in upgraded:
-        c.rules[id] = RULES
-        c.restart(id)
-    c.elect(1)
-    c.advance(150)
-    c.propose(1, b"x")
-    c.advance(150)
-    assert c.log(2)[: len(old)] == old
-    assert {each.rules for each in old} == {former}
-    require_oldest_level(c.log(2)[len(old) :])
-    assert c.nodes[2].state.commit_index == c.log(1)[-1].last_index

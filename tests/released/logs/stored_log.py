@@ -85,6 +85,7 @@ class StoredLog:
             pytest.skip(f"{path.name} is recorded")
         recording = msgspec.msgpack.decode(lzma.decompress(path.read_bytes()), type=Recording)
         self._recorded = recording.digests
+        world.record = None  # The specification would refuse a log whose beginning it has not seen.
         for id, files in recording.disks.items():
             host = world.hosts[id]
             host.disk = _disk_with(files, host.disk.path)
@@ -93,10 +94,7 @@ class StoredLog:
     def _store(self, world, path):
         if path.exists():
             return
-        disks = {
-            id: {name: bytes(inode.data) for name, inode in host.disk.names.items()}
-            for id, host in world.hosts.items()
-        }
+        disks = {id: _files_of(host) for id, host in world.hosts.items()}
         recording = Recording(totora.__version__, world.loop.now_ns, disks, self._digests)
         path.write_bytes(lzma.compress(msgspec.msgpack.encode(recording)))
 
@@ -104,6 +102,12 @@ class StoredLog:
         """Return the results of the stored entries that were replayed, with the type of its error for each failure."""
         found = [each for index in self._recorded for each in self._outcomes.get(index, ())]
         return [type(each.error) if isinstance(each, totora.CommandFailed) else each for each in found]
+
+
+def _files_of(host):
+    """Return the files of a host. Those of a running node lack its checkpoints, which would shorten the replay."""
+    files = {name: bytes(inode.data) for name, inode in host.disk.names.items()}
+    return {name: each for name, each in files.items() if not (host.up and name.endswith(".checkpoint"))}
 
 
 def _disk_with(files, path):

@@ -124,11 +124,11 @@ def test_nested_call_fails_under_new_rules(log) -> None:
             cluster.start()
             assert [stock.add_twice.wait() for _ in range(3)] == ["done"] * 3
         log.load(cluster.world, "own commands")
-        length = cluster.start().settle().status(1).last_index
+        cluster.start().settle()
         with pytest.raises(ConfigurationError, match=r"add\.direct"):
             stock.add_twice.wait()
         cluster.restart().settle()
-        assert cluster.status(1).last_index <= length + 3, "the command, and an entry for each new leader"
+        assert len(cluster.values(1)) == 4, "the log has only the calls of the test"
         for id in cluster.ids:
             held = cluster.machine(id).objects["Stock"]
             assert (held.left, held.steps) == (0, ["end"] * 3)
@@ -185,5 +185,8 @@ def test_legacy_version_attribute_is_preserved(log) -> None:
             assert [document.edit.wait() for _ in range(2)] == [2, 3]
         log.load(cluster.world, "two edits")
         assert cluster.start().attach(Document()).edit.wait() == 4
+
+
+def test_version_attribute_of_a_new_cluster_has_the_value_of_its_class() -> None:
     with Cluster(1, machine=Document) as cluster:
         assert cluster.start().attach(Document()).edit.wait() == 1

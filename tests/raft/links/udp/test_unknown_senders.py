@@ -26,6 +26,7 @@ from totora.raft.system.rate_limit import CAUSES_MAX
 from totora.raft.wire.entries import EntryCodec
 from totora.raft.wire.handshake import Hello, Refusal, hash_of_list
 from totora.raft.wire.json_datagrams import DATAGRAM_BYTES_MAX, decode_datagram, encode_datagram
+from totora.rules import RULES
 from totora.types import NodeId
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("founded_by_a_majority")]
@@ -53,6 +54,7 @@ def hello(**fields: Any) -> Hello:
         "",
         1,
         1,
+        rules=RULES,
     )
     return msgspec.structs.replace(usual, **fields)
 
