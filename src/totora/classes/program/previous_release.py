@@ -3,7 +3,7 @@
 Commands, imports, the status and `check_upgrade` all ask here (docs/design/schemas.md#until-a-version-is-in-force).
 
 If every node executes a command, a refusal must not depend on what a node has run before. So only marks such as
-`added=` can cause it. A plain class cannot refuse anything, and a `Dict` may have unchecked values from totora 0.5.0. In
+`added=` can cause it. A plain class cannot refuse anything, and the values of a `Dict` count as unchecked. In
 these cases the status says that going back is not possible. The node records that in `IDENTITY` before the program
 runs, and keeps it while the version is in force, because the values outlast the program.
 

@@ -19,7 +19,7 @@ class Claims(Replicated):
     """The claims of one queue.
 
     unclaimed: the leases of workers that had to wait, and have not claimed a job yet.
-    is_used: whether a command has changed the queue. From then on the log requires `Rule.CLAIMS`.
+    is_used: whether a command has changed the queue. It is a part of the stored state.
     """
 
     __totora_builtin__ = True

@@ -31,7 +31,7 @@ class Endings(Replicated):
     returns: the number of endings that have counted as no delivery, by job.
     last_leases: the latest lease at the last of those endings, by job.
     errors: the last error that a worker has reported, and the number of that delivery, by job.
-    is_used: whether the queue has depended on this object. From then on the log requires `Rule.LIMITED_RETURNS`.
+    is_used: whether the queue has depended on this object. It is a part of the stored state.
     """
 
     __totora_builtin__ = True

@@ -34,7 +34,7 @@ class SetAside(Replicated):
     tried: those digests for the jobs that are taken again, by lease.
     readers: the digest of each worker that has named its type, by lease.
     types: the encoded schemas with which jobs may have been written, once there are several.
-    is_used: whether a command has changed the queue. From then on the log requires `Rule.SET_ASIDE`.
+    is_used: whether a command has changed the queue. It is a part of the stored state.
     """
 
     __totora_builtin__ = True
