@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socket
+import threading
 from pathlib import Path
 from typing import Any
 
@@ -283,3 +285,21 @@ def test_collector_repeats_a_read_that_a_change_interrupted():
     with Node(1, free_addresses(1), entry_type=str, data_dir=":memory:") as node:
         node.metric_sources["changing"] = source
         assert "totora_term" in {family.name for family in Monitor(node).collect()}
+
+
+def test_plain_with_serves_before_during_and_after_the_life_of_a_node() -> None:
+    def status_of(path: str) -> int:
+        return run(get(address, path)).status
+
+    node = Node(1, free_addresses(1), entry_type=str, data_dir=":memory:")
+    with Monitor(node).listen(free_addresses(1)[1]) as address:
+        assert status_of("/readyz") == 503
+        with node:
+            node.wait(node.propose, "a")
+            assert {status_of(path) for path in ("/livez", "/readyz", "/metrics", "/cluster")} == {200}
+            with pytest.raises(OSError, match="in use"), Monitor(node).listen(address):
+                pass
+        assert status_of("/readyz") == 503
+    with pytest.raises(ConnectionRefusedError):
+        socket.create_connection(address)
+    assert "totora-monitor" not in [each.name for each in threading.enumerate()]
