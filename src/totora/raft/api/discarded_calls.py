@@ -55,7 +55,7 @@ class _NoStatement:
         ):
             raise ConfigurationError(
                 f"{owner.__qualname__}.{self._function.__name__} would do nothing as a statement: `await` it, or "
-                "use `.wait(...)` in synchronous code"
+                "use `method.wait(...)` in synchronous code"
             )
         return MethodType(self._function, owner)
 

@@ -17,6 +17,8 @@ from totora import (
     OutcomeUnknown,
     RaftError,
     RaftNode,
+    Requests,
+    Responses,
     append_request,
     index_range,
 )
@@ -51,6 +53,14 @@ def threads() -> None:
 def pairs() -> None:
     requests, _ = RaftNode.start(1, [(1, ("127.0.0.1", 7001))], entry_type=Order, data_dir=":memory:")
     requests.send(append_request([Order("reed", 3)]))
+
+
+def unions() -> None:
+    pair: tuple[Requests[int | str], Responses[int | str]]
+    pair = RaftNode.start(1, "1=127.0.0.1:7001", entry_type=int | str, data_dir="data/1")
+    node = pair[0].node
+    assert_type(node.wait(node.propose(1)), Entry[int | str])
+    assert_type(node.watch().next(timeout_s=1), Entry[int | str])
 
 
 async def asynchronous() -> None:
