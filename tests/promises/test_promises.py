@@ -187,9 +187,14 @@ async def test_watch_gets_each_entry_once_across_the_loss_of_the_leader(site):
         await site.caller.add(amount)
         if amount == 2:
             site.hosts[1].kill()
-        for watch in watches:
-            call = (await anext(watch)).value
-            assert (call.amount if site.kind.has_methods else call) == amount
+        entries = [await anext(watch) for watch in watches]
+        assert entries[0].index == entries[1].index >= first
+        first = entries[0].index + 1
+        for call in (entry.value for entry in entries):
+            if isinstance(call, str):  # The log has only the name of a SQLite method.
+                assert call.endswith(".add")
+            else:
+                assert (call.amount if site.kind.has_methods else call) == amount
 
 
 @promise()
