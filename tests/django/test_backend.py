@@ -126,16 +126,39 @@ def test_pytest_django_leads_to_the_temporary_node_only_while_pytest_runs():
     run(CLUSTER + program)
 
 
-def test_deploy_check_informs_of_a_name_and_without_one_a_backup_job_fails():
+@pytest.mark.parametrize("name", [None, "former.sqlite3", ":memory:"])
+def test_backup_job_that_opens_the_name_fails(name):
     program = """
-from django.core.checks import INFO, run_checks
-def levels(deploy):
-    return [each.level for each in run_checks(include_deployment_checks=deploy) if each.id == "totora.I001"]
-assert levels(True) == []
-with pytest.raises(sqlite3.OperationalError, match="unable to open"):
-    sqlite3.connect(settings.DATABASES["default"]["NAME"])
-for name, expected in ("missing.sqlite3", [INFO]), (django.conf.Path(django.__file__), [INFO]), (":memory:", []):
-    connection.settings_dict["NAME"] = name
-    assert (levels(True), levels(False)) == (expected, [])
+for name in settings.DATABASES["default"]["NAME"], connection.settings_dict["NAME"]:
+    with pytest.raises(sqlite3.OperationalError, match="unable to open"):
+        sqlite3.connect(name)
 """
-    run(program)
+    run(program, default=ENGINE if name is None else ENGINE | {"NAME": name})
+
+
+@pytest.mark.parametrize(
+    ("arguments", "command", "is_test"),
+    [
+        (["importer.py", "test"], None, False),
+        (["importer.py", "test"], "shell", False),
+        (["manage.py", "shell", "test"], "shell", False),
+        (["manage.py", "test"], None, True),
+        (["django-admin", "test"], "test", True),
+    ],
+)
+def test_only_the_command_test_gets_the_temporary_node(arguments, command, is_test):
+    """command: what the program lets Django execute, whose start uses the database as `AppConfig.ready` may."""
+    program = f"""
+    import sys
+    from django.core.management import execute_from_command_line
+    def write():
+        connection.cursor().execute("CREATE TABLE notes (text)")
+        connection.close()
+        sys.exit()
+    sys.argv, django.setup = {arguments}, write
+    with pytest.raises(SystemExit):
+        execute_from_command_line(["django-admin", {command!r}]) if {command!r} else write()
+    tables = database.connect().execute("SELECT name FROM sqlite_master").fetchall()
+    assert (("notes",) not in tables) == {is_test}
+"""
+    run(CLUSTER + program)
