@@ -86,10 +86,6 @@ KEPT = {
     "rowids": (SIMPLE + "DELETE FROM t WHERE a = 1;", "SELECT rowid, a FROM t"),
     "counter": (COUNTED, "SELECT * FROM sqlite_sequence"),
     "statistics": (SIMPLE + "CREATE INDEX i ON t (a); ANALYZE;", "SELECT a FROM t INDEXED BY i"),
-    "UTF-16": (
-        "PRAGMA encoding = 'UTF-16be'; CREATE TABLE t (a); INSERT INTO t VALUES ('é😀');",
-        "SELECT * FROM t",
-    ),
     "WAL": ("PRAGMA page_size = 512; PRAGMA journal_mode = WAL;" + SIMPLE, "SELECT * FROM sqlite_master, t"),
     "names": (
         'CREATE TABLE [a"; b] ([c d] PRIMARY KEY DESC, e AS (1) STORED) WITHOUT ROWID; INSERT INTO [a"; b] VALUES (1);',

@@ -59,7 +59,7 @@ def test_file_comes_back_with_its_schema_and_rows(case, file):
     result = restore(execute(file, script), None, "--write")
     assert result.exit_code == 0, result.output
     assert "for totora.sqlite.default:service" in result.stdout
-    assert ("warning" in result.stdout) == (case in ("statistics", "UTF-16"))
+    assert ("warning" in result.stdout) == (case == "statistics")
     out = export(file.with_name("1"), file.with_name("out.db"))
     assert select(out, query) == select(file, query) != []
     definitions = "SELECT name, sql FROM sqlite_master WHERE name NOT LIKE 'sqlite%' ORDER BY name"

@@ -15,6 +15,7 @@ class Report:
     """The result of checking and copying an existing SQLite file.
 
     rows: the number of copied rows, by table.
+    file_version: the version of the tables in the file.
     version: the version of the tables after the migrations.
     checksum: covers the rows and the scripts. It does not depend on the pages of the file, or on what is in its WAL.
     problems: a sentence with a remedy for each reason why no cluster can start from the file.
@@ -22,6 +23,7 @@ class Report:
     """
 
     rows: dict[str, int] = field(default_factory=dict[str, int])
+    file_version: int = 1
     version: int = 1
     checksum: str = ""
     problems: list[str] = field(default_factory=list[str])
