@@ -256,6 +256,7 @@ def test_documented_changes_of_members(hosts: dict[int, Host], tmp_path: Path) -
 
 def test_documented_restore_and_recovery(hosts: dict[int, Host]) -> None:
     def add_others(first: int) -> None:
+        hosts[first].start()  # `test_methods_service.py` runs the step that migrates first.
         hosts[first].run(READY)
         for id in set(IDS) - {first}:
             start, add = block(BACKUP, "sh", "members add").splitlines()

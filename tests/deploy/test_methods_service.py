@@ -22,7 +22,6 @@ from totora.types import format_address
 pytestmark = pytest.mark.slow
 
 BACKUP, RECOVERY = guide("backup"), guide("recovery")
-RESTORE_MIGRATIONS = BACKUP.partition('sh -c "$MIGRATE"')[2].partition("\n4. ")[0]
 STORE = block(guide("sqlite"), "python", "class Library").partition("\nwith service.testing")[0]
 WEB = "from fastapi import FastAPI\nimport store\napp = FastAPI()\n" + re.sub(
     r" +assert .*\n", "", block(PAGE, "py", '@app.get("/healthz")')
@@ -69,10 +68,10 @@ class Site:
         self.on(1, "totora compare --timeout 60")
         return self.titles()
 
-    def finish_restore(self):
-        """Do the steps of a restore that follow the start of the first node."""
+    def finish_restore(self, migrate=""):
+        """Do the steps of a restore that follow the creation of the first node's directory."""
+        self.on(1, f"MIGRATE={shlex.quote(migrate)}\n" + block(BACKUP, "sh", "MIGRATE"))
         self.hosts.run(". ./common.sh; wait_until_ready 1")
-        self.on(1, block(BACKUP, "sh", "MIGRATE") + inline(RESTORE_MIGRATIONS, "finalize"))
         for id in 2, 3:
             self.on(id, block(BACKUP, "sh", "members add").replace("2 10.0.0.2", f"{id} 10.0.0.{id}"))
         self.hosts.run(". ./common.sh; wait_until_ready $IDS")
@@ -133,15 +132,14 @@ def test_nightly_backup_becomes_a_staging_copy(site):
     site.on(1, "cp $(ls /var/backups/totora/*.backup | tail -n 1) last.backup")
     address, data = format_address(free_addresses(1)[1]), "/var/lib/totora/staging"
 
-    site.on(1, block(NEXT_PAGE, "sh", "copy.db").splitlines()[0])
-    as_in_start_script = f'as-service totora restore "$PWD/copy.db" --objects $SERVICE --data {data}'
-    assert "restore a backup instead" in site.on(1, f"! {as_in_start_script} --id 1 --nodes 1={address}")
-
-    restore = block(BACKUP, "sh", "totora restore monday").partition("chown")[0].replace("monday", "last")
-    site.on(1, restore.replace("/var/lib/totora/data", data).replace("10.0.0.1:7000", address))
-    node = f"as-service totora run $SERVICE --id 1 --nodes 1={address} --data {data} --join"
-    ask = "totora finalize --timeout 60 >&2 && totora call --timeout 60 --objects $SERVICE titles"
-    assert json.loads(site.on(1, f"{node} -- sh -c '{ask}'")) == site.titles()
+    export = block(NEXT_PAGE, "sh", "copy.db").splitlines()[0]
+    (option,) = re.findall(r"--file-version \d+", site.on(1, f"{export} 2>&1"))
+    own = f"--data {data} --id 1 --nodes 1={address}"
+    as_in_start_script = f'as-service totora restore "$PWD/copy.db" --objects $SERVICE {own} --write'
+    assert "give --file-version" in site.on(1, f"! {as_in_start_script} 2>&1")
+    site.on(1, f"{as_in_start_script} {option}")
+    ask = "totora call --timeout 60 --objects $SERVICE titles"
+    assert json.loads(site.on(1, f"as-service totora run $SERVICE {own} --join -- {ask}")) == site.titles()
 
 
 def test_deleted_rows_come_back(site):
@@ -179,7 +177,7 @@ def test_one_node_recovers_after_the_loss_of_the_majority(site):
     site.on(1, block(RECOVERY, "sh", "before-recovery"))
     for id in 2, 3:
         site.on(id, block(RECOVERY, "sh", "old-cluster"))
-    site.finish_restore()
+    site.finish_restore(inline(RECOVERY, "finalize"))
     assert site.titles() == expected
 
 
@@ -190,7 +188,7 @@ def test_database_is_restored_without_its_log(site):
     check = block(RECOVERY, "sh", "PYTHONPATH") + block(RECOVERY, "sh", "state.sqlite").strip()
     check = check.replace("old/", "/var/lib/totora/old/")
     site.on(1, check)
-    site.on(1, f"{check} --write\nsystemctl enable --now web")
+    site.on(1, f"{check} --write")
     site.finish_restore()
     assert site.titles() == expected
 

@@ -85,6 +85,7 @@ def test_unit_has_a_valid_syntax_and_refers_to_installed_files(unit):
         (FOR_SQLALCHEMY, "./deploy.sh", "name a release"),
         (FOR_SQLALCHEMY, "./start.sh", "name a SQLite file"),
         (FOR_SQLALCHEMY, "./start.sh missing.db", "name a SQLite file"),
+        (FOR_SQLALCHEMY, "./start.sh environment --file-version two", "only --file-version N"),
         (FOR_SQLALCHEMY, "./start.sh certs", "name a SQLite file"),
         (FOR_SQLALCHEMY, "touch empty.db; ./start.sh empty.db", "name a SQLite file"),
         (FOR_SQLALCHEMY, "./replace.sh", "name a node"),

@@ -116,6 +116,13 @@ def test_hosts_are_filled_at_the_same_time_until_ctrl_c(desk):
     assert not desk.times_of("enable --now")
 
 
+@pytest.mark.parametrize("words", ["", "--file-version 12", "--file-version=12", "12"])
+def test_start_gives_the_version_of_the_file_to_each_host(desk, words):
+    desk.run(f"./start.sh final.db {words}")
+    assert len(desk.times_of("--write --file-version 12")) == (3 if words else 0)
+    assert len(desk.times_of("--write")) == 3
+
+
 def takes_snapshot(desk, command="./deploy.sh 2"):
     desk.run(command)
     return bool(desk.times_of("totora snapshot"))

@@ -221,9 +221,9 @@ def restore_across_a_migration(reader, load):
     on(1, "ln -sfT /srv/releases/1 /srv/shop")  # As after a deploy that has skipped it.
     reader.type(block(guide("backup"), "sh", "upload.sh").strip())
     follow(1, "totora restore monday")
-    assert load.get("/static/3")
-    assert load.request("GET", "/about") is None, "the backup lacks a column"
+    assert not is_ready(1), "the backup lacks a column, so the site must not run yet"
     follow(1, "MIGRATE")
+    wait_until_ready(1)
     for id in 2, 3:
         follow(id, "members add")
     expect_release(load, 3, "main")
