@@ -8,6 +8,7 @@ from tests.mutants.bug import Bug
 from totora.offline import restoring
 from totora.raft.core import skipping
 from totora.raft.core.batch import Batch
+from totora.raft.node.log_maintenance import LogMaintenance
 from totora.raft.storage import identity, record, recovery, snapshots
 from totora.raft.storage.wal import WriteAheadLog
 from totora.raft.wire import handshake
@@ -22,6 +23,22 @@ BUGS: Final = (
         [(WriteAheadLog._flush, ", sync=True)", ")")],
         violates=["node N does not start, although its disk is undamaged", "Restart"],
         tests=["test_single_node_ack"],
+    ),
+    Bug(
+        "idle_log_not_marked",
+        "An idle log marks its last write as synced, so that damage in it is not taken for a torn tail.",
+        "design/write-ahead-log.md",
+        [(WriteAheadLog.mark_synced, "self._mark()", "pass")],
+        tests=["test_damage_in_the_last_write_of_an_idle_log_is_reported"],
+        unlikely="It needs damage in the last write of a node that has crashed, which random runs leave out.",
+    ),
+    Bug(
+        "slow_sync_taken_for_a_pause",
+        "A slow disk needs a longer pause before a mark, which would otherwise delay most writes.",
+        "design/write-ahead-log.md",
+        [(LogMaintenance.end_write, "IDLE_WRITES *", "0 *")],
+        tests=["test_marks_do_not_delay_writes_on_a_slow_disk"],
+        unlikely="It only costs time.",
     ),
     Bug(
         "failed_sync_tried_again",
