@@ -1,4 +1,4 @@
-"""A machine in memory that a second node gets causes a warning at the user's line. Warnings are errors here."""
+"""A machine in memory that a second node gets is refused, because it would execute commands twice."""
 
 import gc
 import weakref
@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from totora import ConfigurationError, Node, SqliteMachine
+from totora.sim import Cluster
 
 NODES = {1: "127.0.0.1:7001", 2: "127.0.0.1:7002"}
 
@@ -47,18 +48,26 @@ KINDS = pytest.mark.parametrize("kind", [Plain, Equal, WithSlots, Record])
 @pytest.mark.slow
 @KINDS
 @pytest.mark.parametrize("id", [1, 2], ids=["restart", "peer"])
-def test_second_node_warns(kind, id):
+def test_second_node_is_refused(kind, id):
     machine = kind()
     Node(1, NODES, machine=machine, data_dir=":memory:")
     gc.collect(0)
-    with pytest.warns(RuntimeWarning, match=f"another node already got this {kind.__name__}") as caught:
+    with pytest.raises(ConfigurationError, match=f"another node already got this {kind.__name__}"):
         Node(id, NODES, machine=machine, data_dir=":memory:")
-    assert [each.filename for each in caught] == [__file__]
+
+
+def test_simulator_refuses_one_machine_for_all_nodes():
+    machine = Plain()
+    with (
+        pytest.raises(ConfigurationError, match="give each node a new Plain"),
+        Cluster(3, machine=lambda: machine) as cluster,
+    ):
+        cluster.start()
 
 
 @pytest.mark.slow
 @KINDS
-def test_new_machines_give_no_warning_and_are_freed(kind):
+def test_new_machines_are_accepted_and_are_freed(kind):
     states = weakref.WeakSet()
     for _ in range(5):
         states.add(state := Plain())

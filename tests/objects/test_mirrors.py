@@ -33,21 +33,20 @@ def test_values_are_copies_and_outlast_the_node():
 
 
 @pytest.mark.parametrize("encoded", [b"\xa1x", b"\xc0", b"\xc1", b"", b"\x91" * 5_000], ids=len)
-def test_copy_leaves_out_a_value_that_cannot_be_decoded(caplog, encoded):
+def test_copy_does_not_leave_out_a_value_that_cannot_be_decoded(encoded):
     numbers = Dict(int)
     mirror = numbers.mirror("n/")
     with Node(1, free_addresses(1), objects=[numbers], settings=QUICK, data_dir=":memory:"):
         for key in "abc":
             numbers.put.wait(f"n/{key}", 1)
         numbers.machine.put.wait("n/b", encoded)
-        assert mirror.copy() == dict(mirror.items()) == mirror == {"a": 1, "c": 1}
-        assert list(mirror.values()) == [1, 1]
-        with pytest.raises(DecodeFailed):
-            mirror["b"]
+        for read in mirror.copy, mirror.items, mirror.values, lambda: mirror["b"]:
+            with pytest.raises(DecodeFailed, match="n/b"):
+                read()
+        assert mirror["a"] == 1
         numbers.put.wait("n/b", 2)
         mirror.refresh.wait()
         assert mirror.copy() == {"a": 1, "b": 2, "c": 1}
-    assert [each.fields["key"] for each in caplog.records if each.event == "mirror_value_left_out"] == ["n/b"]
 
 
 def test_service_loads_the_keys_of_a_restored_cluster(tmp_path):

@@ -12,7 +12,7 @@
 - `own_io`: a call sends its request and reads the answer in its own thread, or on its own event loop.
 - `plugin`: what a `Node` or `Client` needs of a `Plugin` to send the calls of replicated objects.
 - `service`: a client that connects at its first call.
-- `used_machines`: warns when a second node gets a state machine in memory.
+- `used_machines`: refuses a state machine in memory that another node has got.
 - `value_decoder`: decodes the results of commands and queries.
 
 Words:

@@ -1,4 +1,4 @@
-"""Warns when the same state machine in memory is passed to a second node, which would apply the whole log again."""
+"""Refuses to give the same state machine in memory to a second node, which would apply the whole log again."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import sys
 from typing import Final
 from weakref import WeakValueDictionary
 
-from ..raft.api.lines import warn_at_users_line
+from ..errors import ConfigurationError
 
 HELD_MAX: Final = 64
 """The most machines without weak references that are remembered as used. Beyond it, the oldest is forgotten.
@@ -22,16 +22,13 @@ _held: Final[dict[int, object]] = {}
 """The used machines that allow no weak references, such as dataclasses with slots and the structs of msgspec."""
 
 
-def note_machine(machine: object) -> None:
-    """Record that a node gets this machine, and warn if another node got it before.
-
-    A second use is no error, because the program may have reset the machine.
-    """
+def claim_machine(machine: object) -> None:
+    """Record that a node gets this machine. Raises ConfigurationError if another node got it before."""
     if id(machine) in _used or id(machine) in _held:
         name = type(machine).__name__
-        warn_at_users_line(
-            f"another node already got this {name}, so it will execute commands twice unless you have reset it: "
-            f"give each node a new {name}, also for a restart"
+        raise ConfigurationError(
+            f"another node already got this {name}, so it would execute commands twice: give each node a new "
+            f"{name}, also for a restart"
         )
     try:
         _used[id(machine)] = machine

@@ -9,7 +9,6 @@ age counts from that moment. Silence confirms nothing, because a node that is cu
 from __future__ import annotations
 
 import asyncio
-import logging
 import math
 import weakref
 from collections.abc import Awaitable, Callable, ItemsView, Iterator, Mapping, ValuesView
@@ -22,7 +21,6 @@ from ..classes.ready_made.dictionary import Dictionary, Item
 from ..errors import (
     Compacted,
     ConfigurationError,
-    DecodeFailed,
     InvalidRequest,
     NodeStopped,
     NotLeader,
@@ -35,7 +33,6 @@ from ..errors import (
 from ..raft.api.futures import new_future, own_copy, settle
 from ..raft.session.requests import timeout_ns_of
 from ..raft.system.contexts import background_context
-from ..raft.system.log_messages import log_event
 from ..raft.system.process_identity import this_process
 from ..raft.system.running_loop import current_loop
 from ..state.methods.binding import Caller
@@ -105,8 +102,6 @@ class Mirror(Mapping[str, V]):
             else {key: Item(prefix + key, values.encode(value), 0) for key, value in initial.items()}
         )
         self._follower: _Follower | None = None
-        self._left_out: set[Item] = set()
-        """The items that the last `copy` could not decode. Each is reported once."""
 
     def __repr__(self) -> str:
         return f"<Mirror of {self._prefix!r} in {object_name(self._replica)!r}>"
@@ -127,7 +122,7 @@ class Mirror(Mapping[str, V]):
         """Return all keys and values at one moment, ordered by key. Unlike `dict(mirror)`, it is safe while keys are
         deleted.
 
-        A value that cannot be decoded is left out, and a warning names its key.
+        Raises DecodeFailed, with the key, if a value cannot be decoded.
 
         Example::
 
@@ -136,19 +131,7 @@ class Mirror(Mapping[str, V]):
             fruit.copy()    # {}
         """
         items = self._items().copy()
-        values: dict[str, V] = {}
-        left_out: set[Item] = set()
-        for key in sorted(items):
-            try:
-                values[key] = self._value(items[key])
-            except DecodeFailed as error:
-                left_out.add(item := items[key])
-                if item not in self._left_out:
-                    log_event(
-                        logging.WARNING, "mirror_value_left_out", {"key": item.key, "cause": str(error)}
-                    )
-        self._left_out = left_out
-        return values
+        return {key: self._value(items[key]) for key in sorted(items)}
 
     def items(self) -> ItemsView[str, V]:
         """Return the keys and values at one moment, as `copy().items()` does."""

@@ -114,3 +114,18 @@ def evaluated(name: str, result: Any) -> object:
     ConfigurationError for any other generator, and for a coroutine.
     """
     return list(result) if is_generator_expression(result) else finished(name, result)
+
+
+def require_uncached(name: str, function: Any, *, changes: bool) -> None:
+    """Refuse a command or a query whose body a cache would skip, with ConfigurationError."""
+    if not _is_cached(inspect.unwrap(function, stop=_is_cached)):
+        return
+    if changes:
+        raise ConfigurationError(f"{name} has a cache, so a second call would have no effect: remove it")
+    raise ConfigurationError(
+        f"{name} has a cache, which keeps its result when the state changes: cache a function without self instead"
+    )
+
+
+def _is_cached(function: object) -> bool:
+    return hasattr(function, "cache_clear")  # The wrappers of functools and cachetools have this attribute.

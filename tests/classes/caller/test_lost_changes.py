@@ -1,4 +1,4 @@
-"""A change that cannot be stored is reported with its class, name and line, for each kind of record."""
+"""A change that cannot be stored fails its command, or is reported with its line, for each kind of record."""
 
 import importlib.util
 import sys
@@ -11,7 +11,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import run
 from tests.machinery.nodes import QUICK
-from totora import Node, Service, command
+from totora import InvalidRequest, Node, Service, command
 from totora.raft.client.diagnosis import describe_calls, diagnose
 
 pytestmark = pytest.mark.slow
@@ -113,16 +113,51 @@ def require_report(shop, line, *words):
         assert word in str(warning.message)
 
 
+def require_failure(shop, *words):
+    """The change is refused by its record, or fails its command each time."""
+    with Service(shop).testing():
+        shop.add.wait()
+        for _ in range(2):
+            with pytest.raises((AttributeError, ValueError, InvalidRequest)) as raised:
+                shop.change.wait()
+            assert not isinstance(raised.value, InvalidRequest) or all(
+                word in str(raised.value) for word in words
+            )
+
+
 @pytest.mark.parametrize("place", PLACES)
 @pytest.mark.parametrize("kind", RECORDS)
 def test_unknown_field(load, kind, place):
-    require_report(*load(RECORDS[kind], 'order.staus = "paid"', place=place), "Order.staus")
+    require_failure(load(RECORDS[kind], 'order.staus = "paid"', place=place)[0], "Order.staus")
+
+
+@pytest.mark.parametrize("members", ["", "    def __post_init__(self):\n        self.note = ''\n"])
+def test_command_that_loses_an_attribute_has_no_effect_in_production(load, members):
+    shop, _ = load(DATACLASS + members, 'order.note = "a"; del self.boxes[1]')
+
+    async def scenario():
+        async with Node(1, free_addresses(1), objects=[shop], settings=QUICK, data_dir=":memory:"):
+            await shop.add()
+            # If the first call had deleted the box, the second would raise KeyError.
+            for _ in range(2):
+                with pytest.raises(InvalidRequest, match=r"Order\.note is no field"):
+                    await shop.change()
+
+    run(scenario())
+
+
+def test_command_that_every_node_executes_keeps_its_outcome(load):
+    shop, line = load(DATACLASS, 'order.staus = "paid"')
+    with recorded() as caught, Service(shop, execute_on="all").testing():
+        shop.add.wait()
+        shop.change.wait()
+    assert [each.lineno for each in caught] == [line]
 
 
 @pytest.mark.parametrize("kind", sorted(set(RECORDS) - {"model"}))
 def test_field_without_annotation(load, kind):
     """pydantic refuses such a class."""
-    require_report(*load(RECORDS[kind] + "    note = ''\n", 'order.note = "a"'), "Order.note", "annotat")
+    require_failure(load(RECORDS[kind] + "    note = ''\n", 'order.note = "a"')[0], "Order.note", "annotat")
 
 
 def test_list_without_annotation(load):
@@ -145,15 +180,18 @@ OUTSIDE_OF_FIELDS = {
 @pytest.mark.parametrize("case", OUTSIDE_OF_FIELDS)
 def test_attribute_of_the_class_or_of_post_init(load, case, member, mark, place):
     value, change = OUTSIDE_OF_FIELDS[case]
-    require_report(
-        *load(LINE + DATACLASS + member.format(value), change, mark=mark, place=place), "Order.extra"
-    )
+    shop, line = load(LINE + DATACLASS + member.format(value), change, mark=mark, place=place)
+    if mark == "command" and ("__post_init__" in member or case == "text"):
+        require_failure(shop, "Order.extra")
+    else:
+        require_report(shop, line, "Order.extra")
 
 
-def test_unit_test_warns_of_an_attribute_of_post_init(load):
-    shop, _ = load(DATACLASS + "    def __post_init__(self):\n        self.note = ''\n", "order.note = 'a'")
+@pytest.mark.parametrize("members", ["", "    def __post_init__(self):\n        self.note = ''\n"])
+def test_command_fails_in_a_unit_test_too(load, members):
+    shop, _ = load(DATACLASS + members, "order.note = 'a'")
     shop.add.direct()
-    with pytest.warns(RuntimeWarning, match="Order.note"):
+    with pytest.raises(InvalidRequest, match=r"Order\.note"):
         shop.change.direct()
 
 
@@ -192,11 +230,10 @@ def test_derived_value_of_another_record_is_not_reported(load, before):
 
 def test_record_that_is_assigned_to_its_own_key_is_checked(load):
     record = DATACLASS + "    def __post_init__(self):\n        self.note = ''\n"
-    require_report(*load(record, "order.note = 'a'; self.orders[1] = order"), "Order.note")
+    require_failure(load(record, "order.note = 'a'; self.orders[1] = order")[0], "Order.note")
 
 
-def test_node_examines_a_derived_attribute_once(load):
-    """Afterwards, a command decodes no more records than with a private attribute."""
+def test_derived_attribute_costs_one_more_decoding_of_its_row(load):
 
     async def records_built(name):
         hook = (
@@ -212,12 +249,12 @@ def test_node_examines_a_derived_attribute_once(load):
             assert not node.status().lost_changes
             return built[0] - before
 
-    assert run(records_built("last")) == run(records_built("_last"))
+    assert run(records_built("last")) == run(records_built("_last")) + 1
 
 
 @pytest.mark.parametrize("kind", ["dataclass", "slots", "frozen", "named tuple"])
 def test_subclass_without_decorator(load, kind):
-    require_report(*load(subclass(RECORDS[kind]), "order.level = 3"), "Order.level", "subclass")
+    require_failure(load(subclass(RECORDS[kind]), "order.level = 3")[0], "Order.level", "subclass")
 
 
 @pytest.mark.parametrize("place", PLACES)
@@ -229,14 +266,13 @@ def test_record_changed_in_a_query(load, kind, place):
     )
 
 
-@pytest.mark.parametrize("mark", ["command", "query"])
-def test_line_in_a_helper(load, mark):
-    require_report(*load(DATACLASS, 'order.staus = "paid"', mark=mark, is_in_helper=True), "Order.staus")
+def test_line_in_a_helper(load):
+    require_report(*load(DATACLASS, 'order.staus = "paid"', mark="query", is_in_helper=True), "Order.staus")
 
 
-@pytest.mark.parametrize(("mark", "name"), [("command", "staus"), ("query", "status")])
-def test_unit_test_gets_the_warning(load, mark, name):
-    shop, line = load(DATACLASS, f'order.{name} = "paid"', mark=mark)
+@pytest.mark.parametrize("name", ["staus", "status"])
+def test_unit_test_gets_the_warning_for_a_query(load, name):
+    shop, line = load(DATACLASS, f'order.{name} = "paid"', mark="query")
     shop.add.direct()
     with pytest.warns(RuntimeWarning, match=f"Order.{name}") as caught:
         shop.change.direct()
@@ -310,9 +346,9 @@ def test_test_checks_each_query(load):
     assert len(caught) == 1
 
 
-@pytest.mark.parametrize(("mark", "name"), [("command", "staus"), ("query", "status")])
-def test_node_reports_it_once_and_stays_healthy(load, caplog, mark, name):
-    shop, line = load(DATACLASS, f'order.{name} = "paid"', mark=mark)
+@pytest.mark.parametrize("name", ["staus", "status"])
+def test_node_reports_a_query_once_and_stays_healthy(load, caplog, name):
+    shop, line = load(DATACLASS, f'order.{name} = "paid"', mark="query")
 
     async def scenario():
         async with Node(1, free_addresses(1), objects=[shop], settings=QUICK, data_dir=":memory:") as node:
@@ -332,7 +368,9 @@ def test_node_reports_it_once_and_stays_healthy(load, caplog, mark, name):
 
 
 def test_reports_of_a_node_are_bounded(load):
-    shop, _ = load(DATACLASS, 'vars(order).update((f"n{each}" * 900, 1) for each in range(500))')
+    shop, _ = load(
+        DATACLASS, 'vars(order).update((f"n{each}" * 900, 1) for each in range(500))', mark="query"
+    )
 
     async def scenario():
         async with Node(1, free_addresses(1), objects=[shop], settings=QUICK, data_dir=":memory:") as node:

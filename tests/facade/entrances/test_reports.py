@@ -15,7 +15,15 @@ import pytest
 from tests.facade.entrances.entrances import as_coroutine, awaited, simulated
 from tests.facade.entrances.states import in_memory
 from tests.facade.entrances.values import Add, Move, Point, Remove, Start, User, nested
-from totora import Client, EntryTooLarge, InvalidRequest, Node, RangeTooLarge, append_request
+from totora import (
+    Client,
+    ConfigurationError,
+    EntryTooLarge,
+    InvalidRequest,
+    Node,
+    RangeTooLarge,
+    append_request,
+)
 from totora.raft.wire.client import QUERY_BYTES_MAX
 from totora.raft.wire.entries import EntryCodec
 from totora.sim import Cluster, Divergence
@@ -64,7 +72,7 @@ def test_unusable_annotation_is_reported_and_spares_the_others(hint, place, text
     assert signature_of(machine).command is Add
     if place != "query":
         assert signature_of(machine).query is Add
-        with pytest.warns(RuntimeWarning, match=text):
+        with pytest.raises(ConfigurationError, match=text):
             Client(NODES, machine=machine)
 
 
@@ -82,10 +90,9 @@ def test_type_variable_of_commands_is_reported_unless_entry_type_replaces_it():
         Node(1, NODES, machine=Stack(), data_dir=":memory:")
 
 
-@pytest.mark.parametrize("hint", [object, str | date])
-def test_client_of_a_query_without_usable_annotations_is_not_refused(hint):
-    with pytest.warns(RuntimeWarning, match="Shop.query"):
-        Client(NODES, machine=annotated(query=hint, answer="Missing"))
+def test_client_of_a_query_whose_argument_has_no_usable_annotation_is_not_refused():
+    with pytest.warns(RuntimeWarning, match="argument of Shop.query"):
+        Client(NODES, machine=annotated(query="Missing"))
 
 
 @pytest.mark.parametrize("way", [awaited, as_coroutine])

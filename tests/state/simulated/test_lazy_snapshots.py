@@ -1,4 +1,4 @@
-"""A node reads the parts of a snapshot before the next command, within limits of time and size."""
+"""A node reads the parts of a snapshot before the next command, unless they come from a copy. If that is slow, it fails."""
 
 import asyncio
 from itertools import chain, repeat
@@ -7,6 +7,7 @@ import pytest
 
 from tests.machinery import probe
 from tests.machinery.snapshot_machines import SHARING, SNAPSHOTS, STATES, machine_of
+from totora import SnapshotFailed
 from totora.machines import Buckets
 from totora.sim.env.clock import MS
 from totora.sim.world import SEGMENT_BYTES, World
@@ -20,10 +21,6 @@ MACHINES = SHARING | {
 }
 ONE_PIECE_AT_A_TIME = probe.Limits(limits={GROUP_BYTES: 1}, segment_bytes=SEGMENT_BYTES)
 MIB = bytes(1 << 20)
-
-
-def warnings_in(world):
-    return [fields for *_, event, fields in world.log if event == "snapshot_is_lazy"]
 
 
 async def save_during_commands(world, commands):
@@ -52,42 +49,75 @@ def test_snapshot_has_no_later_command(name):
         restored = MACHINES[name]()
         restored.restore(iter(await save_during_commands(world, [2, 3])))
         assert restored.query(None) == [0, 1]
-        assert not warnings_in(world)
         await world.stop_all()
 
     World(1, size=1, machine=MACHINES[name], settings=ONE_PIECE_AT_A_TIME).run(scenario)
 
 
-def slowly(world):
-    for _ in range(100):
-        world.loop.now_ns += MS
+def slowly(world, count):
+    for _ in range(count):
+        world.loop.now_ns += 10 * MS
         yield b"."
 
 
 LARGE = {
-    "size": (lambda world: repeat(MIB, 20), 16, 1),
-    "time": (slowly, 50, 1),
-    "frozen": (lambda world: chain(Buckets().frozen(), repeat(MIB, 20)), 0, 0),
+    "many bytes": (lambda world: repeat(MIB, 20), False, 20),
+    "within the time": (lambda world: slowly(world, 100), False, 100),
+    "frozen": (lambda world: chain(Buckets().frozen(), repeat(MIB, 20)), False, 0),
+    "declared": (lambda world: slowly(world, 150), True, 0),
 }
 
 
 @pytest.mark.parametrize("name", LARGE)
-def test_commands_continue_beyond_the_limits(name):
-    make_parts, count_ahead, warning_count = LARGE[name]
+def test_commands_wait_for_all_parts_unless_those_come_from_a_copy(name):
+    make_parts, is_copy, count_ahead = LARGE[name]
 
     class Machine(machine_of("list", "list")):
+        snapshot_is_copy = is_copy
+
         def snapshot(self):
             return (bytes([self.count]) + part for part in make_parts(world))
 
     async def scenario(world):
         await (await world.hosts[1].start()).apply(0)
-        for count in (1, 2):
-            parts = await save_during_commands(world, [0])
-            assert [part[0] for part in parts].count(count) == count_ahead < len(parts)
-        assert len(warnings_in(world)) == warning_count
+        parts = await save_during_commands(world, [0])
+        assert len(parts) >= 20
+        assert [part[0] for part in parts].count(1) == count_ahead
         await world.stop_all()
 
     world = World(1, size=1, machine=Machine, settings=ONE_PIECE_AT_A_TIME)
+    world.run(scenario)
+
+
+@pytest.mark.parametrize("sync_ms", [1, 400])
+def test_slow_iterator_fails_the_snapshot_and_the_node_says_so(sync_ms):
+    class Machine(machine_of("list", "list")):
+        part_count = 102
+
+        def snapshot(self):
+            return slowly(world, self.part_count)
+
+    def faults(node):
+        (metric,) = (each for each in probe.runtime(node).faults.metrics() if each.name == "totora_fault")
+        return [sample.labels["fault"] for sample in metric.samples if sample.value]
+
+    async def scenario(world):
+        host = world.hosts[1]
+        node = await host.start()
+        host.writer.delay_ns = (sync_ms * MS, sync_ms * MS)
+        await node.apply(0)
+        with pytest.raises(SnapshotFailed, match="snapshot_is_copy = True"):
+            await node.snapshot()
+        await node.apply(1)
+        assert node.status().first_index == 1
+        assert "snapshot" in faults(node)
+        assert any("its log grows" in each and "snapshot_is_copy" in each for each in node.status().faults)
+        Machine.part_count = 1
+        await node.snapshot()
+        assert "snapshot" not in faults(node)
+        await world.stop_all()
+
+    world = World(1, size=1, machine=Machine)
     world.run(scenario)
 
 
@@ -109,7 +139,6 @@ def test_list_of_parts_has_no_limit(snapshot):
     async def scenario(world):
         await (await world.hosts[1].start()).apply(None)
         assert len(await save_during_commands(world, [None])) == 17
-        assert not warnings_in(world)
         await world.stop_all()
 
     Machine.snapshot = snapshot

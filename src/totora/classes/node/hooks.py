@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import warnings
 from typing import Final
 
 from ...raft.deferred import is_generator, require_immediate
-from ...state.machine.hooks import require_runnable_hooks, warn_of_hook
+from ...state.machine.hooks import require_runnable_hooks
 from ...state.methods.method import Method
 from ..declaring.replicated import Replicated
 from ..objects import Objects
@@ -43,4 +44,5 @@ def _check_method(name: str, function: object, *, changes: bool) -> None:
     else:
         # A query that is a generator gets only a warning: other methods may iterate over it, and a failed query loses
         # nothing.
-        warn_of_hook(f"{name} is a generator, so only `.direct` can call it: return a list, or remove @query")
+        text = f"{name} is a generator, so only `.direct` can call it: return a list, or remove @query"
+        warnings.warn(text, RuntimeWarning, stacklevel=1)
