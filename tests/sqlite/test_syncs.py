@@ -70,6 +70,19 @@ def test_pages_that_a_failed_sync_has_lost_are_copied_again(start, tmp_path, oth
     assert {each.name for each in file.parent.iterdir()} == {file.name + end for end in ("", "-wal", "-shm")}
 
 
+def test_failed_sync_at_a_stop_is_noticed(start, tmp_path, monkeypatch):
+    run_all(machine := start(), add("a"))
+    wal = tmp_path / "a/state.sqlite-wal"
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "fsync", failing_sync)
+        with pytest.raises(LocalFailure, match="the disk has failed"):
+            machine.close()
+    os.utime(wal, (0, 0))
+    machine = start()
+    assert wal.stat().st_mtime > 0, "the start has written the WAL again"
+    assert names(machine) == ["a"]
+
+
 def test_each_start_writes_the_wal_again_until_its_sync_succeeds(start, tmp_path, monkeypatch):
     stop_at_failed_sync(start())
     wal = tmp_path / "a/state.sqlite-wal"
