@@ -17,6 +17,7 @@ from totora.sim import World
 PROGRAMS = KINDS | {
     "edited tables": with_methods(EDITED_TABLES),
     "edited tables and a migration": with_methods(EDITED_TABLES, {2: INDEX}),
+    "apply with edited tables": type("WithApply", (KINDS["sqlite"],), {"tables": EDITED_TABLES}),
     "a migration": with_methods(TABLES, {2: INDEX}),
     "an edited migration": with_methods(TABLES, {2: DISCOUNT}),
     "two migrations": with_methods(TABLES, {2: INDEX, 3: "DROP INDEX by_note"}),
@@ -24,6 +25,7 @@ PROGRAMS = KINDS | {
 }
 OTHER_SCRIPTS = [
     ("methods", "edited tables"),
+    ("sqlite", "apply with edited tables"),
     ("methods", "edited tables and a migration"),
     ("a migration", "an edited migration"),
     ("two migrations", "an edited first migration"),

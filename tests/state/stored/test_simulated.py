@@ -579,21 +579,12 @@ def test_version_waits_until_the_members_have_the_same_migration():
             await restart(world.hosts[id])
         await world.sleep(20)
         assert await client.apply("b") == 1
+        assert "different scripts for the tables of version 2" in events(world, "engine_differs")[0]["why"]
         world.machine = with_migration(ONE)
         await restart(world.hosts[3])
         await world.sleep(20)
         assert await client.apply("c") == 2
         assert await client.compare() is None
-
-
-@pytest.mark.slow
-def test_new_cluster_with_different_scripts_warns():
-    machines = [with_migration(script)() for script in (ONE, ONE, OTHER)]
-
-    @play(machines.pop, size=3)
-    async def _(world, client):
-        warnings = await world.until(lambda: events(world, "engine_differs"))
-        assert "different scripts for the tables of version 2" in warnings[0]["why"]
 
 
 def test_skipped_entry_reaches_no_machine():

@@ -1,7 +1,7 @@
 """`EngineCheck`: warns if the engine of a stored machine differs from that of the leader (`stored.DescribesEngine`).
 
 If any two members differ, one of the followers differs from the leader. So only the leader announces its engine.
-It also announces its scripts, because the handshake does not compare those with which a new cluster begins.
+It also announces its scripts, because the handshake admits a member whose later migrations differ.
 """
 
 from __future__ import annotations
