@@ -139,6 +139,9 @@ def test_mistakes_have_the_stated_effects(load):
         def plain(self): ...
     """)
     store = load(source.replace("service = ", "library.add.direct('by the module')\nservice = "))
+    with pytest.raises(ConfigurationError, match="first rows"), store.service.testing():
+        pass
+    store = load(source)
     with store.service.testing():
         with pytest.raises((RaftError, sqlite3.Error), match="query"):
             store.library.write.wait()
@@ -146,7 +149,7 @@ def test_mistakes_have_the_stated_effects(load):
             store.library.plain.wait()
         with pytest.raises(InvalidRequest):
             store.library.add.wait("x" * 2**20)
-        with pytest.warns(RuntimeWarning, match="count"):
+        with pytest.raises(ConfigurationError, match="count"):
             store.library.remember.wait()
         assert store.library.titles.wait() == []
 

@@ -2,12 +2,9 @@
 
 import re
 import sqlite3
-import warnings
-from collections import UserDict
-from contextlib import contextmanager
+from contextlib import nullcontext
 from datetime import UTC, datetime, timedelta, timezone
 from decimal import Decimal
-from functools import cached_property
 from unittest import mock
 
 import pytest
@@ -17,16 +14,6 @@ from tests.machinery.pages import Terminal, block, guide
 from totora import ConfigurationError, Context, Node, Service, SqliteMachine, command, query
 from totora.sim import Cluster
 from totora.sqlite import SqlDatabase
-
-each_filter = pytest.mark.parametrize("action", ["always", "error"])
-
-
-@contextmanager
-def shown(action="always"):
-    """Collect the warnings that are shown under a filter with this action."""
-    with warnings.catch_warnings(record=True) as found:
-        warnings.simplefilter(action, RuntimeWarning)
-        yield found
 
 
 def node_of(machine, directory):
@@ -46,111 +33,6 @@ class Notes(SqlDatabase):
     @query
     def count(self) -> int:
         return self.db.execute("SELECT count(*) FROM notes").fetchone()[0]
-
-
-# -- attributes
-
-
-def changing(first, change):
-    def initialize(self):
-        self.cache = first()
-
-    def insert(self, text):
-        change(self)
-        Notes.insert(self, text)
-
-    return type("Cached", (Notes,), {"__init__": initialize, "insert": insert})()
-
-
-CHANGES = {
-    "assignment": (int, lambda self: setattr(self, "cache", self.cache + 1)),
-    "reset": (dict, lambda self: setattr(self, "cache", None)),
-    "deletion": (dict, lambda self: vars(self).pop("cache", None)),
-    "new item": (list, lambda self: self.cache.append(1)),
-    "removed item": (lambda: {"pear": 1}, lambda self: self.cache.clear()),
-    "replaced item": (lambda: {"pear": 1}, lambda self: self.cache.update(pear=2)),
-    "other mapping": (UserDict, lambda self: self.cache.update(pear=2)),
-    "second assignment": (lambda: None, lambda self: setattr(self, "cache", object())),
-}
-
-
-@each_filter
-@pytest.mark.parametrize(("first", "change"), CHANGES.values(), ids=CHANGES)
-def test_changed_attribute_is_reported_and_fails_no_command(first, change, action):
-    notes = changing(first, change)
-    with shown(action) as found, Service(machine=notes).testing():
-        for text in "abc":
-            notes.add.wait(text)
-        assert notes.count.wait() == 3
-    (text,) = {str(each.message) for each in found if each.category is RuntimeWarning}
-    assert text.startswith("Cached.add changes self.cache only at the leader")
-
-
-def test_changed_collection_of_the_class_is_reported():
-    notes = type(
-        "Cached", (Notes,), {"cache": {}, "insert": lambda self, text: self.cache.update({text: 1})}
-    )()
-    with shown() as found, Service(machine=notes).testing():
-        notes.add.wait("a")
-    assert ["self.cache" in str(each.message) for each in found] == [True]
-
-
-def test_default_filter_shows_a_changed_attribute_once():
-    notes = changing(*CHANGES["assignment"])
-    with shown("default") as found, Service(machine=notes).testing():
-        for text in "abc":
-            notes.add.wait(text)
-    assert len(found) == 1
-
-
-def test_changed_attribute_of_a_failing_command_is_reported():
-    def fail(self):
-        self.cache += 1
-        raise KeyError("pear")
-
-    notes = changing(int, fail)
-    with shown() as found, Service(machine=notes).testing(), pytest.raises(KeyError):
-        notes.add.wait("a")
-    assert len(found) == 1
-
-
-def test_real_node_does_not_check_attributes(tmp_path):
-    notes = changing(*CHANGES["assignment"])
-    with shown() as found, node_of(notes, tmp_path):
-        notes.add.wait("a")
-    assert (found, notes.cache) == ([], 1)
-
-
-def test_constants_and_connections_are_not_reported():
-    class Unreadable(list):
-        def __len__(self):
-            raise OSError
-
-        def __deepcopy__(self, memo):
-            return self
-
-    class Constant(Notes):
-        def __init__(self):
-            self.rates, self.unreadable, self.loaded = {"pear": [1]}, Unreadable(), None
-
-        @cached_property
-        def pattern(self):
-            return re.compile("[a-z]")
-
-        def insert(self, text):
-            self.loaded = self.loaded or self.pattern.match(text)
-            self.count.direct()
-            super().insert(text)
-
-    notes = Constant()
-    with shown() as found, Service(machine=notes).testing():
-        for text in "ab":
-            notes.add.wait(text)
-            with notes.connect() as db:
-                db.execute("INSERT INTO notes VALUES ('c')")
-            db.close()
-        assert notes.count.wait() == 4
-    assert found == []
 
 
 # -- scripts of base classes
@@ -198,19 +80,19 @@ LAYOUTS = {
 }
 
 
-@each_filter
 @pytest.mark.parametrize(("bases", "members", "hidden"), LAYOUTS.values(), ids=LAYOUTS)
-def test_script_that_never_runs_is_reported(bases, members, hidden, action):
-    with shown(action) as found:
+def test_script_that_never_runs_is_refused(bases, members, hidden):
+    refusal = pytest.raises(ConfigurationError, match=re.escape(f"Store never runs {''.join(hidden)}:"))
+    with refusal if hidden else nullcontext():
         type("Store", bases, members)
-    assert [re.match(r"Store never runs (.+?):", str(each.message))[1] for each in found] == hidden
-    assert all(each.filename == __file__ for each in found)
 
 
 @pytest.mark.slow
 def test_advice_for_a_hidden_script_suits_an_existing_cluster(tmp_path):
-    with pytest.warns(RuntimeWarning, match="add it to Store.migrations under a new version"):
-        first = type("Store", (Users, Invoices), BOTH)()
+    with pytest.raises(ConfigurationError, match=r"add it to Store\.migrations under a new version"):
+        type("Store", (Users, Invoices), BOTH)
+    # This class has the scripts that an earlier release of totora has run for the refused one.
+    first = type("Store", (Users,), BOTH | {"bill": command(Invoices.bill.function)})()
     with node_of(first, tmp_path):
         first.bill.wait("R1")
     second = type("Store", (Users, Invoices), COMBINED)()
@@ -312,10 +194,33 @@ def test_rows_of_a_constructor_belong_in_tables():
         tables = f"{Notes.tables}; INSERT INTO notes VALUES ('first')"
 
         def __init__(self):
-            self.add.direct("reaches no node")
+            self.count.direct()
 
     with Service(machine=(notes := Filled())).testing():
         assert notes.count.wait() == 1
+
+
+class Seeded(Notes):
+    def __init__(self):
+        self.add.direct("reaches no node")
+
+
+def seeded_by_its_module():
+    (notes := Notes()).add.direct("reaches no node")
+    return notes
+
+
+@pytest.mark.parametrize("make", [Seeded, seeded_by_its_module])
+def test_rows_that_would_reach_no_node_are_refused(make, tmp_path):
+    with pytest.raises(ConfigurationError, match="first rows in `tables`"), node_of(make(), tmp_path):
+        pass
+    assert not list(tmp_path.rglob("state.sqlite"))
+    for given in make(), Seeded:
+        with (
+            pytest.raises(ConfigurationError, match="first rows in `tables`"),
+            Service(machine=given).testing(),
+        ):
+            pass
 
 
 def test_context_says_what_a_sqlite_method_uses_instead():

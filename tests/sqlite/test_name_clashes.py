@@ -233,10 +233,10 @@ def test_assignment_to_db_is_named_in_a_test_and_at_a_node(kind, method, tmp_pat
         notes = class_with(kind, **{method: assign})
         with pytest.raises(ConfigurationError, match=r"^Notes assigns self\.db, .* another name"):
             run_twice(notes, tmp_path, [])
-        # A test runs a copy, which lacks the assignment of a constructor, and so works as in earlier releases.
-        check = pytest.warns if method == "__init__" else pytest.raises
-        category = RuntimeWarning if method == "__init__" else ConfigurationError
-        with check(category, match=r"^Notes assigns self\.db"), Service(machine=notes()).testing():
+        with (
+            pytest.raises(ConfigurationError, match=r"^Notes assigns self\.db"),
+            Service(machine=notes()).testing(),
+        ):
             pass
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-import warnings
 from dataclasses import replace
 
 import pytest
@@ -24,9 +23,9 @@ REFUSAL = "built by other `tables` or `migrations`"
 
 
 def edited(kind, **scripts):
-    with warnings.catch_warnings():
-        warnings.filterwarnings("ignore", ".* never runs")  # The scripts of the base are replaced on purpose.
-        return type(kind.__name__, (kind,), scripts)
+    """Return a class with the same name and methods, and other scripts. A subclass may not hide those of its base."""
+    empty = type(kind.__name__, (kind,), {"tables": "", "migrations": {}})
+    return type(kind.__name__, (empty,), {"tables": kind.tables, "migrations": kind.migrations} | scripts)
 
 
 UniqueLedger = edited(Ledger, tables=Ledger.tables.replace("TEXT", "TEXT UNIQUE"))
@@ -89,7 +88,7 @@ def test_refused_start_after_a_restore_does_not_lock_out_the_right_release(tmp_p
     run(scenario())
 
 
-def test_refused_join_does_not_lock_out_the_right_release(tmp_path):
+def test_refused_join_does_not_lock_out_the_right_release(tmp_path, caplog):
     addresses = free_addresses(2)
     settings = replace(QUICK, segment_bytes=1 << 14)
 
@@ -104,8 +103,8 @@ def test_refused_join_does_not_lock_out_the_right_release(tmp_path):
                 await leader.apply("a" * 20_000)
                 await leader.snapshot()
             await leader.members.add(2, addresses[2], voter=False)
-            with pytest.raises(Exception, match=REFUSAL):
-                await run_until_it_stops(joining(UniqueLedger))
+            async with joining(UniqueLedger):
+                await eventually("it is refused", lambda: "has other `tables`" in caplog.text)
             async with joining(Ledger) as node:
                 assert await node.query("SELECT count(*) FROM rows") == [(4,)]
 

@@ -1,6 +1,5 @@
 """When an addition to SQLite methods still needs a mark, and what `check_upgrade` says about a release."""
 
-import warnings
 from contextlib import closing
 
 import pytest
@@ -135,10 +134,8 @@ def test_other_class_is_refused_for_its_commands():
     run(scenario, size=1)
 
 
-@pytest.mark.parametrize("action", ["always", "error"])
-def test_migration_method_gets_a_warning(action):
-    with pytest.warns(RuntimeWarning, match=r"Store\.add_price never runs") as caught:  # noqa: PT031
-        warnings.simplefilter(action)
+def test_migration_method_is_refused():
+    with pytest.raises(ConfigurationError, match=r"Store\.add_price never runs"):
 
         class Store(SqliteMachine):
             @migration_mark(2)
@@ -146,8 +143,6 @@ def test_migration_method_gets_a_warning(action):
 
             @command
             def book(self) -> None: ...
-
-    assert [each.filename for each in caught] == [__file__]
 
 
 # -- check_upgrade
