@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from support.ports import free_addresses
+from support.waiting import eventually_in_thread
 from tests.cli.damage import corrupt
 from tests.cli.shell import Cluster, running_cluster, started, totora
+from totora import Node, Settings
 from totora.cli.support.text import NEW_NUMBERS
 
 pytestmark = pytest.mark.slow
@@ -146,3 +149,41 @@ def test_nonempty_directory_is_untouched(tmp_path: Path) -> None:
         f"totora restore: {file} knows the members 1, and not node 5: give its address too"
     )
     assert not (tmp_path / "new").exists()
+
+
+class Forgetful:
+    """A state machine whose snapshot has no parts, like that of a log."""
+
+    def apply(self, command: str) -> None: ...
+
+    def query(self, query: None) -> None: ...
+
+    def snapshot(self) -> list[bytes]:
+        return []
+
+    def restore(self, parts: Iterator[bytes]) -> None: ...
+
+
+@pytest.mark.parametrize("kind", ["log", "trimmed log", "machine"])
+def test_backup_says_if_its_first_entries_are_gone(kind: str, tmp_path: Path) -> None:
+    file, nodes = tmp_path / "copy", free_addresses(1)
+    settings = Settings(
+        snapshot_bytes=64 << 10, segment_bytes=64 << 10, keep_until_trimmed=kind == "trimmed log"
+    )
+    machine = Forgetful() if kind == "machine" else None
+    with Node(1, nodes, entry_type=str, machine=machine, data_dir=tmp_path / "1", settings=settings) as node:
+        indexes = [node.wait(node.append, ["x" * 1_000] * 20)[0].index for _ in range(30)]
+        if kind == "trimmed log":
+            node.wait(node.trim, indexes[10])
+        eventually_in_thread("the log is compacted", lambda: node.wait(node.status).first_index > 1)
+        taken = totora("backup", file, "--nodes", "1={}:{}".format(*nodes[1]))
+    (report,) = totora("backup", "--verify", file, "--json").objects
+    first = report["first_index"]
+    assert 1 < first <= (indexes[10] if kind == "trimmed log" else report["index"] + 1)
+    restored = totora("restore", file, "--data", tmp_path / "restored", "--id", "1")
+    for lines in taken.lines, restored.lines:
+        if kind == "machine":
+            assert lines[0].startswith(f"{file} contains everything committed up to entry ")
+        else:
+            assert lines[0].startswith(f"{file} contains the log from entry {first} up to entry ")
+            assert lines[2].startswith(f"the entries before {first} are gone, which leaves ")

@@ -140,7 +140,7 @@ class Backup:
     def verify(self) -> BackupContents:
         """Read the whole backup, and check that every part is valid and fits the other parts."""
         details = self.details
-        summary = self._verify_snapshot()
+        summary, is_trimmed = self._verify_snapshot()
         for _ in self.checkpoint():
             pass
         batches = entries = 0
@@ -160,15 +160,16 @@ class Backup:
                 raise Damage(self._end, "the end does not match the data before it")
             if summary.cluster_id != details.cluster_id:
                 raise Damage(HEADER_BYTES, "it names another cluster than the log")
-        return BackupContents(details, batches, entries, size_bytes, summary)
+        return BackupContents(details, batches, entries, size_bytes, summary, is_trimmed)
 
-    def _verify_snapshot(self) -> LogSummary:
+    def _verify_snapshot(self) -> tuple[LogSummary, bool]:
+        """Return the summary of the log before the first entry, and `BackupContents.is_trimmed`."""
         if self.details.snapshot is None:
-            return LogSummary(Configuration.unknown())
+            return LogSummary(Configuration.unknown()), False
         summary, parts = self.snapshot()
-        for _ in parts:
-            pass
-        return summary
+        count = sum(1 for _ in parts)
+        # A state machine whose state is empty may save no parts either.
+        return summary, not count and not summary.machine_version
 
     def _digest(self) -> blake2b:
         """Return the digest of everything before the end block."""
