@@ -11,7 +11,7 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import totora
 from tests.examples.process import Process
 from totora import Node
-from totora.cli.supervision.leader_task import LeaderTask
+from totora.facade.service.leader_task import LeaderTask
 
 pytestmark = pytest.mark.slow
 

@@ -1,11 +1,10 @@
-"""Starts, watches and stops the user's child processes and leader task.
+"""Starts, watches and stops the user's child processes.
 
 A *command* here is a program that the user gives after `--`, not a command of a state machine. It is a *server* under
 `totora run`, and a *job* under `totora lock`, `elect` and `once`.
 
 - `children`: runs the commands of the user as child processes, under `supervisor.py`.
 - `inherited`: what this process has inherited from its caller.
-- `leader_task`: runs the `leader_task` of a service while its node leads, and again after a failure.
 - `reloader`: `totora run --dev`: runs the node in a child process, and restarts it when its code changes.
 - `server_probe`: asks the web server of `totora run` whether it serves requests.
 - `server_start`: when the command of `totora run` may start, and which nodes it gets.
