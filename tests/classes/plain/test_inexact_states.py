@@ -1,6 +1,7 @@
 """Tests of states that a snapshot does not restore exactly."""
 
 import json
+from contextlib import nullcontext
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 from enum import StrEnum
@@ -12,7 +13,7 @@ import pytest
 
 from tests.classes.holders import CONTAINERS, holder
 from tests.classes.upgrades.bookings import Service
-from totora import Context, ReplayMismatch, Replicated, command, query
+from totora import Context, ReplayMismatch, Replicated, SnapshotFailed, command, query
 from totora.machines import Objects
 from totora.state.apply.checksum_entries import ChecksumEntry
 
@@ -195,6 +196,15 @@ def keeper(hint, name):
 
 def details(value):
     return repr(value), getattr(value, "note", None), getattr(value, "total", None)
+
+
+@pytest.mark.parametrize("name", CHANGED)
+def test_snapshot_that_would_drop_a_detail_fails_unless_that_is_computed(name):
+    with Service(1) as service:
+        service.deploy(keeper(CHANGED[name][0], name)).ask(1, "add")
+        with nullcontext() if name == "total" else pytest.raises(SnapshotFailed, match=name.split()[0]):
+            service.call(lambda node: node.snapshot(), at=1)
+        assert bool(service.status(1).faults) == (name != "total")
 
 
 @pytest.mark.parametrize("wait_s", [0, 8])

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from tests.classes.upgrades.bookings import Service, release
-from totora import Events, RepairFailed, Replicated, command, query
+from totora import Events, RepairFailed, Replicated, SnapshotFailed, command, query
 from totora.classes.objects import Objects
 from totora.classes.plain.unsaved import CALLS
 from totora.raft.storage.audit import AuditFile
@@ -68,6 +68,19 @@ def test_restart_keeps_data_without_an_annotation(name, calls_before):
             assert service.ask(1, "use", argument) == model.use.direct(argument)
         assert service.stop(1).deploy(tickets()).ask(1, "use", name) == model.use.direct(name)
         assert f"Tickets.{name}" in service.events("not_restorable")[0]["cause"]
+
+
+def test_snapshot_that_lacks_data_does_not_compact_the_log():
+    """Only the comparison at the snapshot finds this change, because it follows the calls that a node watches."""
+    model = tickets()()
+    with Service(1) as service:
+        service.deploy(tickets())
+        for argument in [""] * CALLS + ["prizes"]:
+            assert service.ask(1, "use", argument) == model.use.direct(argument)
+        with pytest.raises(SnapshotFailed, match=r"Tickets\.prizes"):
+            service.call(lambda node: node.snapshot(), at=1)
+        assert any("its log grows" in each for each in service.status(1).faults)
+        assert service.stop(1).deploy(tickets()).ask(1, "use", "prizes") == model.use.direct("prizes")
 
 
 def test_settings_and_listeners_allow_checkpoints():

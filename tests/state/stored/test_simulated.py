@@ -362,6 +362,28 @@ def test_repeated_request_gets_the_stored_results(kind):
     assert outcomes == [2, 3, 4]
 
 
+@pytest.mark.parametrize("crash_at", [1, 2, 3])
+def test_repeated_request_gets_the_results_of_a_machine_without_savepoints(crash_at):
+    names, hosts = ("a", "b", "c"), []
+
+    class Crashing(FullLedger):
+        has_savepoints = False
+
+        def keep_results(self, index, data):
+            if hosts and len(self.rows()) == crash_at:
+                hosts.pop().kill()
+            super().keep_results(index, data)
+
+    @play(Crashing)
+    async def _(world, client):
+        hosts.append(host := world.hosts[1])
+        pending = asyncio.gather(*map(partial(client.apply, timeout_s=60), names))
+        await world.until(lambda: not host.up)
+        await host.start()
+        assert await pending == [1, 2, 3]
+        assert await client.query(None) == list(names)
+
+
 def test_crash_within_a_batch_repeats_no_command():
     outcomes, later_calls = crash_within_a_batch(Ledger)
     assert later_calls == ["c"]
