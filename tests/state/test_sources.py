@@ -143,26 +143,26 @@ def test_no_life_cycle_loses_good_states_or_needs_an_operator_in_vain(size, size
 
 def test_copies_do_not_outvote_originals():
     nodes = (
-        Node(DAMAGED, data_dir=":memory:"),
+        Node(DAMAGED),
         Node(),
         Node(),
-        Node(DAMAGED, copied_from=0, data_dir=":memory:"),
-        Node(DAMAGED, copied_from=3, data_dir=":memory:"),
+        Node(DAMAGED, copied_from=0),
+        Node(DAMAGED, copied_from=3),
     )
     assert compared(nodes, 0) == nodes
 
 
 def test_two_holders_do_not_outweigh_a_majority():
     nodes = (
-        Node(DAMAGED, data_dir=":memory:"),
-        Node(DAMAGED, data_dir=":memory:"),
+        Node(DAMAGED),
+        Node(DAMAGED),
         *[Node(is_replayed=True)] * 3,
     )
     assert not sources(nodes, 0, 2)
 
 
 def test_changed_replays_do_not_outweigh_an_original():
-    nodes = (Node(), *[Node(EDITED, is_replayed=True, is_changed=True, data_dir=":memory:")] * 2)
+    nodes = (Node(), *[Node(EDITED, is_replayed=True, is_changed=True)] * 2)
     assert sources(nodes, 0, 1) == (0,)
     nodes = changed(nodes, 2, is_replayed=False)
     assert sources(nodes, 0, 1) == (0,)
@@ -170,7 +170,7 @@ def test_changed_replays_do_not_outweigh_an_original():
 
 
 def test_one_original_does_not_replace_an_unchanged_replay():
-    assert not sources((Node(DAMAGED, data_dir=":memory:"), Node(is_replayed=True), Node(is_up=False)), 0, 1)
+    assert not sources((Node(DAMAGED), Node(is_replayed=True), Node(is_up=False)), 0, 1)
 
 
 def repeated(builds, leaders):

@@ -58,7 +58,7 @@ def test_node_without_a_data_directory_gives_a_temporary_one():
             directories.append(directory)
             super().open(directory)
 
-    assert use(Watched(), None, lambda node: node.apply("a")) == 1
+    assert use(Watched(), ":memory:", lambda node: node.apply("a")) == 1
     assert not directories[0].exists()
 
 
@@ -168,7 +168,7 @@ def test_decorator_may_supply_an_argument_to_a_machine_in_memory():
 
         def query(self, _: None) -> None: ...
 
-    assert use(Doubling(), None, lambda node: node.apply(5)) == 10
+    assert use(Doubling(), ":memory:", lambda node: node.apply(5)) == 10
 
 
 def test_annotation_of_the_index_is_not_the_type_of_the_commands():
@@ -182,7 +182,7 @@ def test_annotation_of_the_index_is_not_the_type_of_the_commands():
 
     with pytest.raises(ConfigurationError, match="entry_type"):
         Node(1, {1: ("127.0.0.1", 1)}, machine=Untyped(), data_dir=":memory:")
-    assert use(Ledger(), None, scenario) == 1
+    assert use(Ledger(), ":memory:", scenario) == 1
 
 
 @pytest.mark.slow
