@@ -1,4 +1,4 @@
-"""Finds another source of totora, so that it can take turns with this one: a folder, or a released commit."""
+"""Finds another source of totora, so that it can take turns with this one: a folder, or the last release."""
 
 from __future__ import annotations
 
@@ -14,8 +14,16 @@ def _archive_of(release: str) -> Path:
     return ROOT / "tests/released" / release / "programs.tar.xz"
 
 
+def _has_package(release: str) -> bool:
+    """Whether the tests still keep the source of this release. Of older ones, they keep only the data."""
+    if not _archive_of(release).exists():
+        return False
+    with tarfile.open(_archive_of(release)) as archive:
+        return any(member.name.endswith("totora/__init__.py") for member in archive)
+
+
 def is_source(source: str) -> bool:
-    return _archive_of(source).exists() or Path(source, "totora/__init__.py").exists()
+    return _has_package(source) or Path(source, "totora/__init__.py").exists()
 
 
 def source_prefix(source: str, unused_folder: Path) -> list[str]:
@@ -25,7 +33,7 @@ def source_prefix(source: str, unused_folder: Path) -> list[str]:
     """
     if not source:
         return []
-    if not _archive_of(source).exists():
+    if not _has_package(source):
         return ["env", f"PYTHONPATH={Path(source).resolve()}"]
     with tarfile.open(_archive_of(source)) as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Since Python 3.11.4.

@@ -12,7 +12,7 @@ from tests.released.release import RELEASES, programs
 
 
 def pytest_itemcollected(item):
-    """Let CI open the data of all releases, and run the programs of the latest. Those of the others wait for a release.
+    """Let CI open the data of all releases, and run the programs of the latest. Those of 0.16.0 wait for a release.
 
     These marks follow from the commit in the name of a case, so that a new release needs no edits of the tests.
     """
@@ -47,8 +47,6 @@ def programs_of(tmp_path_factory):
                 extracted = programs(Path(scratch) / release, release)
                 with suppress(OSError):  # Another worker may have been faster.
                     extracted.rename(folder)
-        # Without the folder, a test would silently import the current package in place of the released one.
-        assert (folder / "src" / "totora").is_dir()
         return folder
 
     return programs_of
@@ -63,4 +61,6 @@ def released(release, programs_of):
 @pytest.fixture
 def package(released):
     """The value of PYTHONPATH with which a program imports the totora of the release."""
+    # Without the folder, a test would silently import the current package in place of the released one.
+    assert (released / "src" / "totora").is_dir()
     return released / "src"

@@ -2,7 +2,7 @@
 
 python -m tests.released.corrected PORT DATA ACTION...     starts a node with a hold, and prints what it has seen as JSON
 
-The actions are "finalize", "work", "backup" and "snapshot". When you correct the effect of an entry, add a case here.
+The actions are "finalize", "work", "backup" and "snapshot".
 """
 
 import json
@@ -215,7 +215,7 @@ class Cases(Transactional):
             case "job":
                 jobs.put.direct(value)
             case "delayed job":
-                jobs.put.direct(value, delay_s=86_400)
+                jobs.put.direct(value, delay_s=1e9)
             case "event":
                 events.emit(value)
             case "timer":

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from support.ports import free_addresses
 from tests.cli.shell import started, totora
 from tests.released.release import data
+from tests.released.upgrade_steps import upgraded
 from tests.released.writers import definitions
 
 
@@ -18,7 +19,9 @@ class Export:
 
     def __init__(self, folder, release, released):
         data(folder, release, "tables", "export")
-        (folder / "state.py").write_text(definitions(released / "write_program.py", "tables")["STATE"])
+        (folder / "state.py").write_text(
+            upgraded(definitions(released / "write_program.py", "tables")["STATE"])
+        )
         self.folder = folder
         self.path = folder / "export.jsonl"
         self.lines = [json.loads(line) for line in self.path.read_text("utf-8").splitlines()]

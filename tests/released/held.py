@@ -1,4 +1,4 @@
-"""A node of a program in three releases. It runs with release 0.3.0 of totora and with the current package.
+"""A node of a program in three releases. It runs with the released totora and with the current package.
 
 python -m tests.released.held RELEASE HOLD ID FOLDER PORT...     prints "runs", then answers each line of its input
 """
@@ -67,15 +67,14 @@ async def serve(hold, id, folder, ports):
         Queue(str, "jobs"),
         Locks(),
     )
-    settings = Settings(request_timeout_s=HANG_S, **({"hold": True} if hold else {}))
+    settings = Settings(request_timeout_s=HANG_S, hold=hold)
     nodes = {id: ("127.0.0.1", port) for id, port in enumerate(ports, start=1)}
     objects = [forum, values, seen, jobs, locks]
 
     async def answer(what, name=""):
         if what == "work":  # A second call with the same name is a retry.
             count = await forum.post.using(key=name)(name, set(name + "abcdef"))
-            # Release 0.3.0 does not recognize a retry whose set has another order.
-            await values.put.using(key=f"value {name} {id} {hold}")(name, set("abcdef"))
+            await values.put.using(key=f"value {name}")(name, set("abcdef"))
             await seen.add(name)
             await jobs.put.using(key=f"job {name}")(name)
             async with locks.lock(name):

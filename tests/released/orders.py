@@ -1,4 +1,4 @@
-"""A node or a client of a transactional program. It runs with releases since 0.4.0 and with the current package.
+"""A node or a client of a transactional program. It runs with the released and with the current package.
 
 python -m tests.released.orders node HOLD ID FOLDER PORT...
 python -m tests.released.orders client NAME PORT...     places and ships orders, and listens to their events

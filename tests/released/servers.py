@@ -9,17 +9,12 @@ import urllib.error
 import urllib.request
 from contextlib import ExitStack
 
-import pytest
-
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.machinery.programs import Program
-from tests.released.release import RELEASES
 from totora.types import format_address
 
 EVERY_KEY = {"key": "AA==", "range_end": "AA=="}
-SERVING = [*(pytest.param(name, marks=pytest.mark.slow) for name in RELEASES[1:-1]), RELEASES[-1]]
-"""The values of `release`. The first release has no server for etcd's API."""
 
 
 def request(address, path, body=None, token=None):

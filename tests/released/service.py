@@ -7,7 +7,6 @@ python -m tests.released.service client PORT...             adds to the stock un
 from __future__ import annotations
 
 import asyncio
-import os
 import sys
 from pathlib import Path
 from typing import Final
@@ -31,12 +30,7 @@ class Order(msgspec.Struct):
     count: int = 1
 
 
-Order.__doc__ = os.environ.get("DOCSTRING", Order.__doc__)
-
-
 class Shop(Replicated):
-    """The release identifies its command by a hash that contains the docstring of `Order`."""
-
     sold: dict[str, int]
 
     @command

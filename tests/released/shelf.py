@@ -1,4 +1,4 @@
-"""A node of a program whose commands call other commands. It runs with the released and with the current package.
+"""A node of a program whose commands call other commands. It runs with release 0.1.0 and with the current package.
 
 With the current package, the program has renamed an attribute.
 

@@ -5,10 +5,12 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from collections.abc import Iterable
-from contextlib import ExitStack
+from collections.abc import Generator, Iterable
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Final
+from typing import Final, Self
+
+from support.ports import free_addresses
 
 ROOT: Final = Path(__file__).parents[2]
 
@@ -34,6 +36,14 @@ class Shelf:
         stack.callback(self.kill)
         assert self._read() == "runs"
 
+    @classmethod
+    @contextmanager
+    def alone(cls, source: Path | None, folder: Path) -> Generator[Self]:
+        """Run the only node of a cluster, and stop it cleanly."""
+        with ExitStack() as stack:
+            yield (node := cls(stack, source, 1, folder, free_addresses(1)[1][1]))
+            node.end()
+
     def _read(self) -> str:
         assert self._process.stdout is not None
         return self._process.stdout.readline().strip()
@@ -54,5 +64,5 @@ class Shelf:
 
 
 def states(nodes: Iterable[Shelf]) -> set[str]:
-    """Return the states of the nodes, after the requests that old nodes send by themselves have taken effect."""
+    """Return the states of the nodes."""
     return {node.ask("state") for node in nodes}

@@ -7,16 +7,16 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
-from tests.released.release import python
+from tests.released.release import LIVE, python
 from tests.released.stock import Objects
 from totora import Node, Settings
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.parametrize("release", LIVE)]
 
 READER = """
 import asyncio, sys
 from stock import Objects
-from totora import Client, DecodeFailed, Settings
+from totora import Client, Settings
 
 async def main():
     objects, settings = Objects(), Settings(request_timeout_s=100)
@@ -24,20 +24,15 @@ async def main():
         await objects.stock.add("last", 1)
         index, sku = 1, None
         while sku != "last":
-            try:
-                entry = await anext(client.watch(from_index=index))
-            except DecodeFailed as error:
-                print("unknown")
-                index = error.index + 1
-            else:
-                print(sku := getattr(entry.value, "sku", "known"))
-                index = entry.index + 1
+            entry = await anext(client.watch(from_index=index))
+            print(sku := getattr(entry.value, "sku", "known"))
+            index = entry.index + 1
 
 asyncio.run(main())
 """
 
 
-def test_reader_gets_an_error_at_each_unknown_entry_and_can_continue(release, package, tmp_path):
+def test_reader_knows_each_entry(package, tmp_path):
     """No entry is hidden from it, and the repetition of a call with a key does not look like a second call."""
     (tmp_path / "stock.py").write_text(inspect.getsource(inspect.getmodule(Objects)))
 
@@ -53,6 +48,4 @@ def test_reader_gets_an_error_at_each_unknown_entry_and_can_continue(release, pa
             words = "-c", READER, str(nodes[1][1])
             return await asyncio.to_thread(python, *words, cwd=tmp_path, source=package)
 
-    # Later releases know keys, timers and delayed jobs.
-    between = "unknown" if release in ("55eaf35", "23565f5") else "known"
-    assert run(main()).split() == ["first", *[between] * 4, "last"]
+    assert run(main()).split() == ["first", *["known"] * 4, "last"]

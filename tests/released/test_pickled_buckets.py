@@ -1,26 +1,11 @@
-"""A custom state machine may pickle its `Buckets` in a snapshot, which nodes of other releases restore."""
+"""Nodes of the last release restore the `Buckets` that a custom state machine has pickled with the current package."""
 
 import pytest
 
-from tests.released.release import python
+from tests.released.release import LIVE, python
+from tests.released.stored.test_pickled_buckets import PROGRAM
 
-pytestmark = pytest.mark.slow
-
-PROGRAM = """
-import pickle
-from pathlib import Path
-
-file = Path("snapshot")
-restored = pickle.loads(file.read_bytes()) if file.exists() else None  # Nothing of totora is imported yet.
-
-from totora.machines import Buckets
-
-state = restored or Buckets([("starts", 0)])
-assert type(state) is Buckets
-state["starts"] += 1
-file.write_bytes(pickle.dumps(state))
-print(state["starts"])
-"""
+pytestmark = [pytest.mark.slow, pytest.mark.parametrize("release", LIVE)]
 
 
 def test_pickled_buckets_are_restored_in_both_directions(package, tmp_path):

@@ -1,4 +1,4 @@
-"""Stored schemas in backups, and in directories that earlier releases open."""
+"""Stored schemas in backups, and in directories of earlier releases."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from support.ports import free_addresses
 from support.waiting import run
 from tests.machinery.backups import copied, restored
 from tests.machinery.nodes import QUICK
-from tests.released.release import RELEASES, programs, python
+from tests.released.release import LIVE, RELEASES, data, programs, python
 from totora import Baseline, ConfigurationError, Node, state_at
 from totora.objects import Dict
 
@@ -58,11 +58,17 @@ asyncio.run(main())
 """
 
 
+def first_program(nodes):
+    return PROGRAM.format(declaration="", field="paid", nodes=nodes)
+
+
 @pytest.mark.parametrize("release", [*RELEASES[:-1], pytest.param(RELEASES[-1], marks=pytest.mark.required)])
-def test_earlier_release_reads_renamed_fields(release, tmp_path):
-    source, nodes = programs(tmp_path / "release", release) / "src", free_addresses(1)
-    old = PROGRAM.format(declaration="", field="paid", nodes=nodes)
+def test_field_is_renamed_in_the_data_of_a_release(release, tmp_path):
+    """The first program has written the data. A release that can be gone back to reads the renamed field too."""
+    data(tmp_path, release, "rows")
+    nodes = free_addresses(1)
     new = PROGRAM.format(declaration="@totora.evolved(renamed={'cents': 'paid'})", field="cents", nodes=nodes)
-    assert "sum 11" in python("-c", old, cwd=tmp_path, source=source)
     assert "sum 22" in python("-c", new, cwd=tmp_path)
-    assert "sum 33" in python("-c", old, cwd=tmp_path, source=source)
+    if release in LIVE:
+        source = programs(tmp_path / "release", release) / "src"
+        assert "sum 33" in python("-c", first_program(nodes), cwd=tmp_path, source=source)

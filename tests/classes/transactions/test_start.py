@@ -17,7 +17,7 @@ from tests.classes.transactions.stock import decoded_rows, node, note_of, progra
 from tests.machinery import probe
 from tests.machinery.backups import copied
 from tests.machinery.backups import restored as restored_backup
-from tests.released.release import programs, python
+from tests.released.release import data as stored_data
 from totora import Replicated, Table
 from totora.classes.caller.execution import marked
 from totora.classes.saving.footer import check_restored, footer_of, read_footer
@@ -170,9 +170,10 @@ asyncio.run(main())
 
 @pytest.mark.slow
 @pytest.mark.parametrize("release", ["3341ce1"])
-def test_checksums_of_release_0_4_are_adopted(release, tmp_path, request):
-    source, nodes = programs(tmp_path / "released", release) / "src", free_addresses(1)
-    python("-c", WRITE, tmp_path / "1", str(nodes[1][1]), cwd=request.config.rootpath, source=source)
+def test_checksums_of_release_0_4_are_adopted(release, tmp_path):
+    """That release has written the data with `WRITE`."""
+    stored_data(tmp_path, release, "checksums")
+    nodes = free_addresses(1)
 
     async def scenario():
         objects = program("all")

@@ -1,1 +1,4 @@
-"""Tests that open the directories, backups and exports of all releases. They start no released package."""
+"""Tests that open the directories, backups and exports of all releases, and replay their handshakes.
+
+They start no released package.
+"""

@@ -19,10 +19,13 @@ from tests.released.stock import Objects
 from totora import Node, Settings
 
 pytestmark = pytest.mark.slow
+with_and_without_hold = pytest.mark.parametrize("hold", [False, True], ids=["upgraded", "held"])
 
 
 @asynccontextmanager
-async def members(folder: Path, name: str, **options: Sequence[Any]) -> AsyncGenerator[list[Node[Any]]]:
+async def members(
+    folder: Path, name: str, hold: bool, **options: Sequence[Any]
+) -> AsyncGenerator[list[Node[Any]]]:
     """Run three nodes with the directories `name`-1 to `name`-3 at new addresses.
 
     options: one value for each node.
@@ -35,7 +38,7 @@ async def members(folder: Path, name: str, **options: Sequence[Any]) -> AsyncGen
                     id,
                     addresses,
                     data_dir=folder / f"{name}-{id}",
-                    settings=Settings(request_timeout_s=HANG_S),
+                    settings=Settings(request_timeout_s=HANG_S, hold=hold),
                     **{option: values[position] for option, values in options.items()},
                 )
             )
@@ -47,7 +50,8 @@ async def read(node: Node[str]) -> list[tuple[int, int, str]]:
     return [(entry.index, entry.term, entry.value) async for entry in node.entries()]
 
 
-def test_three_node_log_is_intact(release: str, tmp_path: Path) -> None:
+@with_and_without_hold
+def test_three_node_log_is_intact(release: str, hold: bool, tmp_path: Path) -> None:
     data(tmp_path, release, "log-1", "log-2", "log-3")
     expected = CONTENT["log"]
     # The leaders of these releases have appended one more entry of their own.
@@ -55,7 +59,7 @@ def test_three_node_log_is_intact(release: str, tmp_path: Path) -> None:
         expected = expected | {"last": [20_003, 1, "last"]}
 
     async def scenario() -> None:
-        async with members(tmp_path, "log", entry_type=[str] * 3) as nodes:
+        async with members(tmp_path, "log", hold, entry_type=[str] * 3) as nodes:
             appended = await nodes[2].propose("one more")
             entries = await read(nodes[0])
             assert [list(entries[0]), list(entries[-2])] == [expected["first"], expected["last"]]
@@ -65,14 +69,15 @@ def test_three_node_log_is_intact(release: str, tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_replicated_objects_have_their_state(release: str, tmp_path: Path) -> None:
+@with_and_without_hold
+def test_replicated_objects_have_their_state(release: str, hold: bool, tmp_path: Path) -> None:
     """One node restores a snapshot, and the others apply the log. A queue and a lock continue to work."""
     data(tmp_path, release, "objects-1", "objects-2", "objects-3")
     expected = CONTENT["objects"]
 
     async def scenario() -> None:
         groups = [Objects() for _ in range(3)]
-        async with members(tmp_path, "objects", objects=[group.all for group in groups]):
+        async with members(tmp_path, "objects", hold, objects=[group.all for group in groups]):
             for objects in groups:
                 assert msgspec.to_builtins(await objects.stock.all()) == expected["stock"]
                 assert {key: value async for key, value in objects.settings.items()} == expected["dict"]

@@ -5,14 +5,16 @@ import json
 import pytest
 
 from tests.cli.shell import totora
-from tests.released.release import HERE, data
-from tests.released.servers import EVERY_KEY, SERVING, Servers, b64
+from tests.released.release import HERE, data, since
+from tests.released.servers import EVERY_KEY, Servers, b64
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("release", SERVING)
-def test_served_directory_is_intact(release, tmp_path):
+@pytest.mark.parametrize("hold", ["0", "1"], ids=["upgraded", "held"])
+@pytest.mark.parametrize("release", since("23565f5"))
+def test_served_directory_is_intact(release, hold, tmp_path, monkeypatch):
+    monkeypatch.setenv("TOTORA_HOLD", hold)
     data(tmp_path, release, "served")
     (tmp_path / "served").rename(tmp_path / "1")
     with Servers(tmp_path, 1) as servers:

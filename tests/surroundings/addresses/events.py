@@ -317,8 +317,10 @@ def upgrade(cluster):
     cluster.released.clear()
 
 
-def repair(cluster):
-    """The earlier release has stored 0.0.0.0, and its first leader cannot rejoin. The upgrade alone repairs that."""
+def store_wildcard():
+    """Let release 0.14.0 write the directories for `repair`. Its first leader cannot rejoin after a restart."""
+    make_hosts()
+    cluster = Cluster("any", "tcp", THREE)
     for id in THREE:
         cluster.start(id)
     stored = cluster.insist(lambda client: client.members.list()).members
@@ -326,11 +328,16 @@ def repair(cluster):
     cluster.stop(first)
     cluster.start_again(first)
     cluster.await_status(lambda problems: any("correct the addresses" in each for each in problems))
-    cluster.released.clear()
     for id in THREE:
         cluster.stop(id)
-        cluster.start_again(id)
-        cluster.insist(lambda client: client.propose(LONG))
+
+
+def repair(cluster):
+    """The directories are those of release 0.14.0, which has stored 0.0.0.0. The upgrade alone repairs that."""
+    assert all(Path(f"node{id}", "IDENTITY").exists() for id in THREE)
+    for id in THREE:
+        cluster.start(id)
+    cluster.insist(lambda client: client.propose(LONG))
 
 
 QUIET = restarts, grow, failed_start, all_change, copies

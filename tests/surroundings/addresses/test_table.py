@@ -1,4 +1,4 @@
-"""The table of addresses: what happens, how the nodes list themselves, the transport, and which nodes run 0.14.0."""
+"""The table of addresses: what happens, how the nodes list themselves, the transport, and which nodes run the last release."""
 
 import os
 import sys
@@ -8,7 +8,7 @@ import pytest
 
 from support.waiting import HANG_S
 from tests.machinery.certificates import Authority
-from tests.released.release import programs
+from tests.released.release import RELEASES, data, programs
 from tests.surroundings.installed import running
 from tests.surroundings.test_table import needs_namespaces
 
@@ -27,7 +27,7 @@ USUAL = [
     "outdated_follower any tcp",
     "name_to_ip name udp",
     "upgrade name udp 1 2 3",
-    "repair any tcp 1 2 3",
+    "repair any tcp",
 ]
 
 
@@ -53,11 +53,11 @@ ALL = [
     *rows("wrong_move", "ip name", "udp own"),
     *rows("loopback_name", "debian", "tcp udp"),
     *rows("unlisted_leader", "nat proxy", "tcp tls"),
-    # These set-ups work if all nodes run 0.14.0, so they must work if some do.
+    "repair any udp",
+    # These set-ups work if all nodes run the last release, so they must work if some do.
     *rows("grow returns move all_change", "ip", "tcp udp", released="1"),
     *rows("grow returns move all_change", "ip", "tcp udp", released="234"),
     *rows("upgrade", "name", "tcp tls own", released="123"),
-    *rows("repair", "any", "udp", released="123"),
 ]
 
 
@@ -68,7 +68,7 @@ def case(row):
 
 @pytest.fixture(scope="module")
 def released(tmp_path_factory):
-    return programs(tmp_path_factory.mktemp("released"), "4921f23") / "src"
+    return programs(tmp_path_factory.mktemp("released"), RELEASES[-1]) / "src"
 
 
 @pytest.mark.parametrize("row", [case(row) for row in dict.fromkeys(ALL)])
@@ -76,6 +76,8 @@ def test_cluster_writes_with_any_node_down_or_names_the_cause(row, released, tmp
     authority = Authority(tmp_path / "tls")
     for name in "client", "node-1", "node-2", "node-3", "node-4":
         authority.files(name)
+    if row[0] == "repair":
+        data(tmp_path, "4921f23", "wildcard")
     command = ["unshare", "-rnm", sys.executable, "-m", "tests.surroundings.addresses.events", *row]
     # Without RESOLV_MULTI, some systems give only the first address that the hosts file has for a name.
     variables = {

@@ -1,24 +1,23 @@
 """A cluster of release 0.5.0 is upgraded with its unchanged program, whatever deploys that release has accepted."""
 
-from pathlib import Path
-
 import msgspec
 import pytest
 
 from tests.classes.upgrades.shop import Shops
 from tests.machinery.simulated.releases import logged
 from tests.released.histories import ALL, HISTORIES
-from tests.released.release import python
+from tests.released.release import data
 
 pytestmark = [pytest.mark.slow, pytest.mark.parametrize("release", ["677a92c"])]
 
 
-def upgrade(name, package, path, scenario):
-    python("-m", "tests.released.histories", name, path, cwd=Path(__file__).parents[2], source=package)
+def upgrade(name, release, folder, scenario):
+    data(folder, release, "histories")
+    disks = msgspec.msgpack.decode((folder / name).read_bytes())
     cluster = Shops()
-    for host, files in zip(cluster.hosts.values(), msgspec.msgpack.decode(path.read_bytes()), strict=True):
-        for file_name, data in files.items():
-            (file := host.disk.open(file_name, create=True)).pwrite([data], 0)
+    for host, files in zip(cluster.hosts.values(), disks, strict=True):
+        for file_name, content in files.items():
+            (file := host.disk.open(file_name, create=True)).pwrite([content], 0)
             file.close()
 
     async def main(world):
@@ -30,7 +29,7 @@ def upgrade(name, package, path, scenario):
     cluster.world.run(main)
 
 
-def test_replicas_that_differ_are_reported(package, tmp_path):
+def test_replicas_that_differ_are_reported(release, tmp_path):
     async def scenario(cluster):
         assert "Shop.limit" in cluster.hosts[2].running.status().diverged
         await cluster.hosts[2].running.repair()
@@ -38,11 +37,11 @@ def test_replicas_that_differ_are_reported(package, tmp_path):
         assert logged(cluster.world, "catalog_stored")
         assert [await cluster.shop(id).is_used() for id in ALL] == [True] * 3
 
-    upgrade("split", package, tmp_path / "disks", scenario)
+    upgrade("split", release, tmp_path, scenario)
 
 
 @pytest.mark.parametrize("name", list(HISTORIES)[1:])
-def test_unchanged_program_gets_a_catalog_and_loses_nothing(name, package, tmp_path):
+def test_unchanged_program_gets_a_catalog_and_loses_nothing(name, release, tmp_path):
     (first, _), *_, (last, _) = HISTORIES[name]
 
     async def scenario(cluster):
@@ -54,4 +53,4 @@ def test_unchanged_program_gets_a_catalog_and_loses_nothing(name, package, tmp_p
             assert await cluster.shop().is_used()
         assert await cluster.agreed() == "({1: 100, 2: 100}, 12)"
 
-    upgrade(name, package, tmp_path / "disks", scenario)
+    upgrade(name, release, tmp_path, scenario)

@@ -1,11 +1,11 @@
-"""Tests idempotency keys and restored events together with release 0.3.0, the first one that has them."""
+"""Tests the idempotency keys and the restored events of release 0.3.0, the first one that has them."""
 
 import json
 
 import pytest
 
 from support.ports import free_addresses
-from tests.released.release import python
+from tests.released.release import data, python
 
 pytestmark = [pytest.mark.slow, pytest.mark.parametrize("release", ["3016b68"])]
 
@@ -93,34 +93,29 @@ def evaluate(address, tmp_path, monkeypatch):
     """Starts a node, and evaluates an expression in its process."""
     (tmp_path / "shop.py").write_text(PROGRAM)
 
-    def evaluate(expression, source=None, *, seed=1, data="data"):
+    def evaluate(expression, *, seed=1, directory="data"):
         monkeypatch.setenv("PYTHONHASHSEED", str(seed))
         port = address.partition(":")[2]
-        return json.loads(python("shop.py", port, data, expression, cwd=tmp_path, source=source))
+        return json.loads(python("shop.py", port, directory, expression, cwd=tmp_path))
 
     return evaluate
 
 
-def test_retry_matches_across_the_upgrade_and_for_other_hash_seeds(evaluate, package, tmp_path):
-    first, count = evaluate("[*retries('old')], fail() and fail()", package)
+def test_retry_matches_across_the_upgrade_and_for_other_hash_seeds(evaluate, release, tmp_path):
+    data(tmp_path, release, "keys")
+    first, count = json.loads((tmp_path / "expected.json").read_text())
     assert count == 4, "the release executes a call again if it cannot encode the error"
     for checkpoint in (tmp_path / "data").glob("*.checkpoint"):
         checkpoint.unlink()
-    retried, replayed, new, by_old_client = evaluate(
-        f"[*retries('old')], shop.counted.wait(), [*retries('new')], as_release({str(package)!r}, '[*retries(\"new\")]')"
-    )
-    assert (retried, replayed, by_old_client) == (first, count, new)
+    retried, replayed, new = evaluate("[*retries('old')], shop.counted.wait(), [*retries('new')]")
+    assert (retried, replayed) == (first, count)
     assert "reused" not in first + new
     assert evaluate("[*retries('new')]", seed=2) == new
 
 
-def test_only_a_restore_by_the_release_drops_its_events(evaluate, package, address, tmp_path):
-    evaluate(
-        f"[*retries('a')], totora('backup', 'backup', '--nodes', '1={address}', '--timeout', '100')", package
-    )
-    for name, source, event in (("by_old", package, "compacted"), ("by_new", None, 1)):
-        words = "restore", "backup", "--data", name, "--id", "1", "--address", address, "--write"
-        python("-m", "totora.cli", *words, cwd=tmp_path, source=source)
-        assert evaluate("first_event()", data=name) == event
-    with pytest.raises(AssertionError, match="upgrade totora here"):
-        evaluate("first_event()", package, data="by_new")
+def test_only_a_restore_by_the_release_drops_its_events(evaluate, release, address, tmp_path):
+    data(tmp_path, release, "events")
+    words = "restore", "backup", "--data=by_new", "--id=1", f"--address={address}", "--write"
+    python("-m", "totora.cli", *words, cwd=tmp_path)
+    assert evaluate("first_event()", directory="by_old") == "compacted"
+    assert evaluate("first_event()", directory="by_new") == 1

@@ -1,0 +1,54 @@
+"""Release 0.15.0 has recorded after the first `wake` that its data requires rules 14. Such data opens."""
+
+import random
+
+import pytest
+
+from support.ports import free_addresses
+from tests.released.release import data, python
+from totora.offline.frozen import frozen
+from totora.raft.system.disk import RealDisk
+from totora.version_numbers import library_of
+
+STEPS = {"log": [], "snapshot": ["snapshot"]}
+"""The stored directories, and what their nodes do after their commands."""
+
+PROGRAM = """
+import sys
+from totora import Node, wake
+
+class Names:
+    def __init__(self):
+        self.names = []
+
+    def apply(self, name: str) -> None:
+        wake(self, name)
+        self.names.append(name)
+
+    def query(self, _: None) -> list[str]:
+        return list(self.names)
+
+    def snapshot(self):
+        return iter([name.encode() for name in self.names])
+
+    def restore(self, parts):
+        self.names = [part.decode() for part in parts]
+
+nodes, data, *steps = sys.argv[1:]
+with Node(1, nodes, machine=Names(), data_dir=data) as node:
+    for step in steps:
+        node.wait(node.snapshot) if step == "snapshot" else node.wait(node.apply, step, timeout_s=60)
+    print(*node.wait(node.query, None, timeout_s=60))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", ["4add17a"])
+@pytest.mark.parametrize("name", STEPS)
+def test_data_that_requires_rules_14_opens(release, name, tmp_path):
+    data(tmp_path, release, "waking")
+    with frozen(RealDisk(str(tmp_path / name)), random.Random(1)) as found:
+        assert library_of(found.recovered.summary.machine_version) == 14
+    (tmp_path / "names.py").write_text(PROGRAM)
+    nodes = "1={}:{}".format(*free_addresses(1)[1])
+    assert python("names.py", nodes, name, "c", *STEPS[name], cwd=tmp_path).strip() == "a b c"
