@@ -30,7 +30,6 @@ for file in test_class_names test_log_readers test_paths test_phrases test_progr
 done
 # These need packages that only .venv has, or take long, as do the other tests of earlier releases.
 for test in released/test_programs.py::test_released_guide_programs_run released/test_programs.py::test_released_examples_run \
-    released/test_phrases.py::test_decisions_hold_with_other_sentences \
     raft/system/test_native_threads.py::test_exit_waits_for_a_thread_that_ends_under_gevent; do
     broad="$broad --deselect=tests/$test"
 done

@@ -3,7 +3,7 @@
 python -m tests.released.record NAME...     runs these recipes with each of their releases whose archive is missing
 
 The source of a release comes from the history of git. Stored data is never written again, so a recipe needs to work only
-when it is added. Afterwards it tells what the data contains.
+when it is added. Afterwards it tells what the data contains. To run it again, check out the commit that has added it.
 """
 
 import json

@@ -31,6 +31,17 @@ def with_data_directories(source):
     return ast.unparse(tree)
 
 
+@step("add `is_storage_failure = None`")
+def with_storage_failures(source):
+    tree = ast.parse(source)
+    for kind in ast.walk(tree):
+        if isinstance(kind, ast.ClassDef):
+            methods = {each.name for each in kind.body if isinstance(each, ast.FunctionDef)}
+            if "applied_index" in methods and "is_storage_failure" not in methods:
+                kind.body += ast.parse("is_storage_failure = None").body
+    return ast.unparse(tree)
+
+
 def upgraded(source):
     """Return the source of a program after all steps."""
     for edit in STEPS.values():

@@ -12,6 +12,7 @@ from uuid import UUID
 from support.ports import free_addresses
 from support.waiting import HANG_S
 from totora import Context, Node, Replicated, Settings, Table, Transactional, command, migration, query
+from totora.classes.declaring.tables.store import stores_of
 
 
 def note_of(number: int, length: int) -> str:
@@ -143,9 +144,6 @@ def node(name: str, objects: list, data, nodes=None, id: int = 1, **options) -> 
 @contextmanager
 def decoded_rows(replica):
     """Count the decoded rows of each attribute."""
-    # Release 0.4.0 imports this module too, and has this function in another place.
-    from totora.classes.declaring.tables.store import stores_of
-
     counts, codecs = Counter(), {name: store.codec for name, store in stores_of(replica).items()}
     former = {name: codec.decode for name, codec in codecs.items()}
     for name, codec in codecs.items():

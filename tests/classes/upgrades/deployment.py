@@ -11,6 +11,8 @@ from functools import cache, wraps
 from tests.classes.upgrades.edits import objects_of
 from totora import ConfigurationError, Settings, SnapshotFailed, Unavailable
 from totora.machines import Objects
+from totora.offline.backup import BackupWriter
+from totora.offline.download import back_up
 from totora.sim import World
 from totora.sim.env.disk import MemoryDisk
 from totora.sim.env.gate import Gate
@@ -74,10 +76,6 @@ class Deployment:
 
     async def backup(self):
         """A disk with a backup of node 1."""
-        # `tests.released.histories` imports this module with earlier releases, which lack `totora.raft`.
-        from totora.offline.backup import BackupWriter
-        from totora.offline.download import back_up
-
         folder = MemoryDisk()
         await self.hosts[3].stop()
         ports = self.hosts[3]._ports(Gate())
