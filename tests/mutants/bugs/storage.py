@@ -383,6 +383,6 @@ BUGS: Final = (
             (skipping.skip, "rules=rules", "rules=0"),
         ],
         violates=["Restored State"],
-        tests=["test_copies_have_the_original_state"],
+        tests=["test_copies_of_rules_0_and_1_have_the_original_state"],
     ),
 )

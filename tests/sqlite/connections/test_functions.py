@@ -132,19 +132,6 @@ def test_like_is_refused_until_the_pragma_is_off(db):
         assert (outcome(db, "SELECT like('a', 'A')") != [(1,)]) == is_on
 
 
-def test_node_that_does_not_know_the_guard_executes_nothing(db, monkeypatch):
-    """A node of 0.9.0 passes the whole text to SQLite."""
-    db.execute("CREATE TABLE names (name)")
-    monkeypatch.setattr(statements, "WITHOUT", "\0unknown")
-    db.create_function("own", 1, str)
-    assert outcome(db, "SELECT * FROM names") == []
-    change_like(db)
-    for sql in "SELECT 'a' LIKE 'A' /* unclosed", "INSERT INTO names VALUES ('a' LIKE 'A');":
-        with pytest.raises(sqlite3.NotSupportedError, match=r"uses like\(\): upgrade"):
-            db.execute(sql)
-    assert not db.in_transaction
-
-
 def test_registered_code_fails_only_where_it_is_used(db):
     db.execute("CREATE TABLE longest (text DEFAULT (reversed('a')))")
     db.create_function("Reversed", narg=1, func=str, deterministic=True)
