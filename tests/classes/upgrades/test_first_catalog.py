@@ -1,5 +1,8 @@
 """Clusters whose commands have run once under rules 7, so that their log has agreed types but no catalog yet."""
 
+import ast
+import asyncio
+
 import pytest
 
 from tests.classes.upgrades.shop import ADDITIONS, ATTRIBUTE, GOLD, LINES, NOTE, OLD, Shops, using
@@ -11,6 +14,7 @@ from totora.sim import Host
 
 pytestmark = pytest.mark.release
 
+ROWS = 500
 SECOND = {"@command\n    def drop": "@command(changed=2)\n    def drop"}
 STALE = {"@dataclass\nclass Row": "@evolved(removed={'note': 2})\n@dataclass\nclass Row"}
 EDITS = {
@@ -155,3 +159,30 @@ def test_new_host_takes_an_initial_value_from_the_first_catalog():
         assert not logged(cluster.world, "diverged")
 
     run("initial value", use, scenario, source)
+
+
+@pytest.mark.parametrize("delay_s", [0, 0.002, 0.004])
+@pytest.mark.parametrize("crashed", ["leader", "all"])
+def test_crash_before_the_first_catalog_is_stored_loses_no_row(crashed, delay_s):
+    """The leader copies the rows for that catalog, and the next leader must complete its work."""
+
+    async def write(cluster):
+        await asyncio.gather(*map(cluster.shop().sell, range(2, ROWS + 1)))
+
+    async def scenario(cluster):
+        world = cluster.world
+        await cluster.start(OLD, 1, 2, 3)
+        leader = await world.until(world.leader, step_s=0.001)
+        await world.sleep(delay_s)
+        assert not logged(world, "catalog_stored")
+        ids = [leader.id] if crashed == "leader" else list(cluster.hosts)
+        for id in ids:
+            cluster.hosts[id].kill()
+        await cluster.start(OLD, *ids)
+        await world.elected()
+        await cluster.shop().double(ROWS)
+        await world.until(lambda: logged(world, "catalog_stored"))
+        rows, total = ast.literal_eval(await cluster.agreed())
+        assert (rows, total) == (dict.fromkeys(range(1, ROWS), 100) | {ROWS: 200}, 10 + ROWS)
+
+    run("many rows", write, scenario)
