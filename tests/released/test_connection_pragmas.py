@@ -56,5 +56,5 @@ def test_follower_of_either_release_repeats_the_pragmas(package, tmp_path):
         client.wait(make_leader, client, old)
         db.execute(RECURSE)
         client.wait(make_leader, client, new)
-        assert db.execute("SELECT * FROM total").fetchall() == [(3 * 4 + 2,)]
+        assert db.execute("SELECT * FROM total").fetchall() == [(3 * 4 + 2 * 2,)]
         assert not any(each.diverged for each in client.wait(client.statuses).values())

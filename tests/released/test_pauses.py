@@ -1,5 +1,6 @@
-"""A transaction keeps its turn through a pause, whichever release the leader and the waiting writer have."""
+"""A paused transaction gives way to a writer with little time, whichever release the leader and that writer have."""
 
+import sqlite3
 import sys
 from contextlib import closing
 
@@ -16,18 +17,15 @@ from totora.sqlite import SqlDatabase
 pytestmark = pytest.mark.slow
 
 CLIENT = """
-import os, sqlite3, sys
+import os, sys
 os.environ["TOTORA_NODES"] = sys.argv[1]
 from totora.sqlite.default import connect
-try:
-    connect(timeout=2).execute("INSERT INTO t VALUES (NULL)")
-except sqlite3.OperationalError as error:
-    print(error)
+connect(timeout=2, isolation_level=None).execute("INSERT INTO t VALUES (NULL)")
 """
 
 
 @pytest.mark.parametrize("release", LIVE)
-def test_paused_transaction_keeps_its_turn(package, tmp_path):
+def test_paused_transaction_gives_way(package, tmp_path):
     old, new, addresses, database = 1, 2, free_addresses(2), SqlDatabase()
     listed = {id: f"{id}={host}:{port}" for id, (host, port) in addresses.items()}
     run = "run", "totora.sqlite.default:service", "--command-timeout=9999", f"--nodes={listed[1]},{listed[2]}"
@@ -53,5 +51,6 @@ def test_paused_transaction_keeps_its_turn(package, tmp_path):
                 db.execute("CREATE TABLE IF NOT EXISTS t (id INTEGER PRIMARY KEY)")
                 db.execute("INSERT INTO t VALUES (NULL)")
                 eventually_in_thread("the leader gets the signs of life", is_open_for_long, every_s=0.2)
-                assert "locked" in python("-c", CLIENT, listed[new], cwd=tmp_path, source=source)
-                db.commit()
+                python("-c", CLIENT, listed[new], cwd=tmp_path, source=source)
+                with pytest.raises(sqlite3.OperationalError, match="another writer"):
+                    db.commit()
