@@ -8,6 +8,6 @@
 from ..raft.node.health.delays import Second
 from ..raft.node.health.measures import LoggedEvent
 from ..raft.node.health.metrics import Metric, Sample
-from .monitor import Monitor
+from .monitor import Listening, Monitor
 
-__all__ = ["LoggedEvent", "Metric", "Monitor", "Sample", "Second"]
+__all__ = ["Listening", "LoggedEvent", "Metric", "Monitor", "Sample", "Second"]
