@@ -153,9 +153,19 @@ def test_node_refuses_although_it_cannot_record_the_failure(fail_checks, monkeyp
 
     async def scenario(world):
         await start(world)
-        monkeypatch.setattr(AuditFile, "update", update)
-        await fail_checks(world, {1})
+        with monkeypatch.context() as patch:
+            patch.setattr(AuditFile, "update", update)
+            await fail_checks(world, {1})
+            assert await refusing(world) == {1}
+            assert await write(await world.elected(), "eve") == 2
+            await world.hosts[1].stop()
+        await world.hosts[1].start()
+        await world.sleep(3)
         assert await refusing(world) == {1}
-        assert await write(await world.elected(), "eve") == 2
+        await world.hosts[1].running.repair(2)
+        await world.hosts[1].stop()
+        await world.hosts[1].start()
+        await world.sleep(3)
+        assert await refusing(world) == set()
 
     run(Recorded, scenario)

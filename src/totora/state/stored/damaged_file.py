@@ -18,7 +18,7 @@ class DamagedFile:
     """Decides whether a node whose file has failed its check is *unusable*. It then also hands over the leadership.
 
     A node leaves its calls only to a voter whose own file has not failed. So after a false alarm at all nodes, all of
-    them serve. Nothing here needs the disk, which may be full.
+    them serve.
     """
 
     def __init__(self, context: Context, local: LocalStored, auditor: StoredAuditor) -> None:

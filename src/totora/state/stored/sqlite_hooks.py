@@ -26,6 +26,7 @@ class SqliteHooks(NamedTuple):
     try_version: run the migrations up to a version at a feature level, and undo them. Returns their error, or None.
         Its last argument tells whether the trial is abandoned.
     problem: what the check of the open file has found, or None.
+    marked_damage: why the file has failed its last check before it was opened, or None.
     check_file: raises FileChanged if another program has changed the file. So does each write and each reading of all
         rows.
     new_damage_check: returns a function for any thread, which checks the whole file, and describes any damage.
@@ -47,6 +48,7 @@ class SqliteHooks(NamedTuple):
     use_rules: Callable[[int], None]
     try_version: Callable[[int, int, Callable[[], bool]], str | None]
     problem: Callable[[], str | None]
+    marked_damage: Callable[[], str | None]
     check_file: Callable[[], None]
     new_damage_check: Callable[[], Callable[[], str | None]]
     reopen: Callable[[], None]
@@ -66,6 +68,7 @@ NO_HOOKS: Final = SqliteHooks(
     use_rules=lambda _: None,
     try_version=lambda _version, _rules, _is_abandoned: None,
     problem=lambda: None,
+    marked_damage=lambda: None,
     check_file=lambda: None,
     new_damage_check=lambda: lambda: None,
     reopen=lambda: None,
