@@ -52,6 +52,7 @@ class Connection:
     def __init__(self, owner: Owner, stream: Stream, loop: asyncio.AbstractEventLoop) -> None:
         self._owner = owner
         self._stream = stream
+        self.context = stream.context
         self._loop = loop
         self._http: HttpConnection | None = None
         self._first = b""

@@ -227,10 +227,14 @@ class HttpServer:
     def opened(self, connection: Connection) -> None:
         """Register a new connection."""
         self._connections[connection] = None
+        if self._certificates is not None and connection.context is not None:
+            self._certificates.add(connection.abort, connection.context)
 
     def lost(self, connection: Connection) -> None:
         """Forget a connection that was closed."""
         self._connections.pop(connection, None)
+        if self._certificates is not None:
+            self._certificates.remove(connection.abort)
         if self.is_closing and not self._connections:
             self._all_lost.set()
 

@@ -42,9 +42,11 @@ class Stream(asyncio.BufferedProtocol):
     """Sends and receives data.
 
     peer: the common name in the certificate of the client, if it must have one.
+    context: its TLS context, if it is encrypted.
     """
 
     peer = ""
+    context: ssl.SSLContext | None = None
 
     def __init__(self, buffer: memoryview) -> None:
         """Create a stream that receives into `buffer`.
@@ -115,6 +117,7 @@ class TlsStream(Stream):
 
     def __init__(self, buffer: memoryview, context: ssl.SSLContext) -> None:
         super().__init__(buffer)
+        self.context = context
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
         self._is_ready = self._is_ended = False

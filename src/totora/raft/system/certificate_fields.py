@@ -31,6 +31,7 @@ class Certificate(NamedTuple):
     subject, issuer: the encoded names.
     begins_s, ends_s: its period of validity, in seconds since 1970.
     key_id, issuer_key_id: the key identifiers, which tell CAs with the same name apart. They may be empty.
+    public_key: the encoded public key.
     der: the whole encoded certificate.
     """
 
@@ -41,7 +42,12 @@ class Certificate(NamedTuple):
     ends_s: int
     key_id: bytes
     issuer_key_id: bytes
+    public_key: bytes
     der: bytes
+
+    def is_same_authority(self, other: Certificate) -> bool:
+        """Whether the certificates that one of these CAs has issued are valid for the other too."""
+        return (self.subject, self.public_key) == (other.subject, other.public_key)
 
     def names_as_issuer(self, other: Certificate) -> bool:
         """Whether this certificate names `other` as its issuer.
@@ -64,10 +70,10 @@ def read_certificate(der: bytes) -> Certificate | None:
     """Parse a certificate in DER without verifying it. Returns None if it cannot be read."""
     try:
         fields = list(_values(_first(_first(der))))
-        _, _, (_, issuer), (_, validity), (_, subject), *_ = fields[fields[0][0] == _VERSION :]
+        _, _, (_, issuer), (_, validity), (_, subject), (_, key), *_ = fields[fields[0][0] == _VERSION :]
         begins_s, ends_s = (_seconds(*each) for each in _values(validity))
         key_ids = _key_ids(dict(fields).get(_EXTENSIONS))
-        return Certificate(_common_name(subject), subject, issuer, begins_s, ends_s, *key_ids, der)
+        return Certificate(_common_name(subject), subject, issuer, begins_s, ends_s, *key_ids, key, der)
     except (ValueError, IndexError, StopIteration):
         return None
 
