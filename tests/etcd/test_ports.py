@@ -11,7 +11,16 @@ from tests.etcd.serving import ask
 from tests.http.clients import connected
 from tests.machinery import probe
 from tests.machinery.certificates import Authority
-from totora import Client, ConfigurationError, Node, RaftError, Settings, Stale, tls_server_context
+from totora import (
+    Client,
+    ConfigurationError,
+    Node,
+    RaftError,
+    Settings,
+    Stale,
+    Unavailable,
+    tls_server_context,
+)
 from totora.etcd import Etcd
 from totora.objects import Counter
 
@@ -70,7 +79,7 @@ def test_own_port_refuses_restricted_users(authority):
         ):
             await counter.add(1)
             await enable_users(kv)
-            with pytest.raises(ConfigurationError, match="etcd user 'app'"):
+            with pytest.raises(ConfigurationError, match="'app' lacks the role root"):
                 await counter.get()
             for name in "app", "root", "no-user":
                 tls = named(authority, name)
@@ -151,19 +160,47 @@ def test_client_certificates_are_optional(authority, has_authority):
     run(scenario())
 
 
-def test_shared_authority_is_reported(authority, tmp_path, caplog):
-    def warnings():
-        return sum(record.__dict__.get("event") == "shared_authority" for record in caplog.records)
+@pytest.mark.parametrize("trusted", ["same", "intermediate", "other", "none"])
+def test_own_port_refuses_guests_if_they_may_have_its_authority(authority, tmp_path, trusted):
+    files = {
+        "same": authority.file,
+        "other": Authority(tmp_path / "other").file,
+        "intermediate": tmp_path / "child.pem",
+    }
+    authority.ca.create_child_ca().cert_pem.write_to_path(files["intermediate"])
+    port = tls_server_context(*authority.files("127.0.0.1"), files.get(trusted))
+    guests = named(authority, "no-user"), authority.contexts("no-common-name")[1]
 
     async def scenario():
-        files = authority.files("127.0.0.1")
-        async with Node(
-            1, free_addresses(1), objects=[kv := Etcd()], tls=authority.of_node(1), data_dir=":memory:"
+        nodes = free_addresses(1)
+        async with (
+            Node(1, nodes, objects=[kv := Etcd(), Counter()], tls=authority.of_node(1), data_dir=":memory:"),
+            kv.listen("127.0.0.1:0", tls=port),
         ):
+            assert await is_served(nodes, guests[0], "command"), "there are no users yet"
             await enable_users(kv)
-            for trusted in None, Authority(tmp_path / "other").file, authority.file:
-                async with kv.listen("127.0.0.1:0", tls=tls_server_context(*files, trusted)):
-                    await kv.machine.login("")
-                    assert warnings() == (trusted == authority.file)
+            for request in REQUESTS:
+                for tls in named(authority, "root"), authority.of_node(2)[1]:
+                    assert await is_served(nodes, tls, request)
+                for tls in guests:
+                    assert await is_served(nodes, tls, request) == (trusted in ("other", "none"))
 
+    run(scenario())
+
+
+def test_guests_wait_until_the_node_knows_the_authority_of_etcds_clients(authority, tmp_path):
+    def node(kv):
+        return Node(1, nodes, objects=[kv], tls=authority.of_node(1), data_dir=tmp_path / "data")
+
+    async def scenario():
+        async with node(kv := Etcd()):
+            await enable_users(kv)
+        async with node(kv := Etcd()) as own, Client(nodes, tls=named(authority, "no-user")) as client:
+            await own.read_index(timeout_s=HANG_S)
+            with pytest.raises(Unavailable, match="lacks the role root"):
+                await client.index_range(1, 2, timeout_s=1)
+            async with kv.listen("127.0.0.1:0"):
+                await client.index_range(1, 2, timeout_s=HANG_S)
+
+    nodes = free_addresses(1)
     run(scenario())

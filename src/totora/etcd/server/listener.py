@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import ssl
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -16,8 +15,6 @@ from ...errors import ConfigurationError, RaftError
 from ...facade.node import Node
 from ...http.exchange import Exchange
 from ...http.server import HttpServer
-from ...raft.system.host_certificates import host_check_of
-from ...raft.system.log_messages import log_event
 from ...raft.system.tls import share_authority
 from ...types import Address, format_address
 from ..store import Store
@@ -30,9 +27,6 @@ from .services import Services
 
 RETRY_S: Final = 1.0
 """The pause before the address is announced again if the cluster does not answer."""
-
-CHECK_USERS_S: Final = 0.5
-"""The pause between two checks whether users are enabled."""
 
 CLOSE_S: Final = 1.0
 """How long unfinished responses may take when the server closes."""
@@ -97,6 +91,10 @@ async def serve(
         extends_tokens=extends_tokens,
         listed_peers=listed_peers,
     )
+    # The entries stay after the block, because the certificates of this port's clients stay valid too.
+    store.shares_authority.extend(
+        partial(_share_authority, node.tls, each.tls) for each in ports if each.grpc or each.json
+    )
     count = partial(node._count_refusal, "http_connection")
     servers: list[HttpServer] = []
     tasks: list[asyncio.Task[None]] = []
@@ -122,8 +120,6 @@ async def serve(
             ]
 
         tasks.append(asyncio.create_task(_announce(services, store, name, own_urls, on_ready)))
-        if _admits_clients_as_nodes(node, tls):
-            tasks.append(asyncio.create_task(_warn_about_users(store, node.status().id)))
         if retention is not None:
             tasks.append(asyncio.create_task(compact_forever(node, store, services.readiness, retention)))
         yield servers[0].address
@@ -135,11 +131,9 @@ async def serve(
         await services.elections.close(CLOSE_S)
 
 
-def _admits_clients_as_nodes(node: Node[Any, Any, Any, Any], tls: ssl.SSLContext | None) -> bool:
-    """Return whether the node's own port accepts every certificate that this context accepts."""
-    if tls is None or node.tls is None or host_check_of(node.tls[0]) is not None:
-        return False
-    return share_authority(tls, node.tls[0])
+def _share_authority(of_node: Sequence[ssl.SSLContext] | None, tls: ssl.SSLContext | None) -> bool:
+    """Return whether the node's own port accepts certificates that this context accepts."""
+    return tls is not None and of_node is not None and share_authority(tls, of_node[0])
 
 
 def _checked_url(url: str) -> str:
@@ -178,17 +172,6 @@ async def _announce(
         else:
             done()
             return
-
-
-async def _warn_about_users(store: Store, id: int) -> None:
-    """Warn whenever users become enabled, because their certificates are also valid for the node's own port."""
-    were_enabled = False
-    while True:
-        are_enabled = store.access.rights.is_enabled
-        if are_enabled and not were_enabled:
-            log_event(logging.WARNING, "shared_authority", {"node": id})
-        were_enabled = are_enabled
-        await asyncio.sleep(CHECK_USERS_S)
 
 
 def _handle(services: Services, port: Port, exchange: Exchange) -> None:
