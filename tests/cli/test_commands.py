@@ -167,10 +167,7 @@ def test_following_the_log(cluster: Cluster) -> None:
             last, _ = appended(cluster, stdin=line)
             record = json.loads(lines.readline())
             assert (record["index"], record["value"]) == (last, line)
-    with started("log", "-f", "--nodes", cluster.node_list, "--from", str(last + 2)) as process:
-        assert process.stdout is not None
-        appended(cluster, stdin="too early\nin time")
-        assert process.stdout.readline().split()[2:] == [b"in", b"time"]
+    assert "another history" in cluster("log", "-f", "--from", str(last + 100)).failed()
 
 
 def test_control_characters_are_shown_in_rows_and_kept_in_json(cluster: Cluster) -> None:

@@ -39,7 +39,7 @@ def with_exceptions(case, state, entrance, method):
         if case.refusal == "not str":  # The error names the parameter.
             return case._replace(refusal="`value`: Expected `str`")
     elif entrance.is_local and method == "query":  # A node does not encode its own queries.
-        return Case(case.value, case.value, case.warning)
+        return Case(case.value)
     if case.plain is not None:  # In place of `Any`, only a record is reported.
         return Case(case.value, case.plain)
     return case

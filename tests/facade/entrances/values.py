@@ -4,7 +4,7 @@ import dataclasses
 import enum
 from datetime import UTC, date, datetime
 from decimal import Decimal
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypedDict
 
 import msgspec
 import pydantic
@@ -59,6 +59,10 @@ class Refund:
     reason: str
 
 
+class Items(TypedDict):
+    items: list[int]
+
+
 class Point(NamedTuple):
     x: int
 
@@ -107,10 +111,9 @@ def kept(*values):
     return [Case(value) for value in values]
 
 
-def converted(value, becomes, sent=None, arrives=None):
-    """sent, arrives: the classes of the record, if that is only a part of the value."""
-    sent, arrives = sent or type(value), arrives or type(becomes)
-    return Case(value, becomes, f"{sent.__name__} arrives as {arrives.__name__}")
+def converted(value, arrives, sent=None):
+    """The value is refused, because it would arrive as this class. sent: its class, if the record is only a part."""
+    return Case(value, refusal=f"{(sent or type(value)).__name__} arrives as {arrives.__name__}")
 
 
 VALUES = {
@@ -126,30 +129,32 @@ VALUES = {
                 {"a": ({1}, date.min, Decimal("0.0"), Level.OFF, bytearray(b"a"))},
                 plain={"a": [[1], "0001-01-01", "0.0", 0, b"a"]},
             ),
-            converted({"a": [Order([1])]}, {"a": [{"items": [1]}]}, Order, dict),
+            Case({"a": [Order([1])]}, {"a": [{"items": [1]}]}, "Order arrives as dict"),
         ],
     ),
     "struct": (
         Add,
         [
             *kept(Add([])),
-            converted(Remove([1]), Add([1])),
-            converted(AddTwice([1]), Add([1])),
+            converted(Remove([1]), Add),
+            converted(AddTwice([1]), Add),
             Case(AddAt([1], 0), refusal="without 'position'"),
         ],
     ),
     "union": (
         Start | Move | None,
-        [*kept(Start(), Move([Add([1])]), None), converted(Move([Remove([])]), Move([Add([])]), Remove, Add)],
+        [*kept(Start(), Move([Add([1])]), None), converted(Move([Remove([])]), Add, Remove)],
     ),
-    "dataclass": (Order, [*kept(Order([1])), converted(Refund([1], "late"), Order([1]))]),
-    "named tuple": (set[Point], [*kept(set(), {Point(0)}), converted({Size(1)}, {Point(1)}, Size, Point)]),
-    "model": (User, [*kept(User(), User(roles=["a"])), converted(Admin(), User())]),
-    "enum": (Level, [*kept(Level.OFF), converted(Door.OPEN, Level.OFF)]),
+    "dataclass": (Order, [*kept(Order([1])), converted(Refund([1], "late"), Order)]),
+    "named tuple": (set[Point], [*kept(set(), {Point(0)}), converted({Size(1)}, Point, Size)]),
+    "model": (User, [*kept(User(), User(roles=["a"])), converted(Admin(), User)]),
+    "enum": (Level, [*kept(Level.OFF), converted(Door.OPEN, Level)]),
     "defaults": (
         Dim,
-        [converted(Reset(), Dim()), converted(Clear(), Dim()), converted(Dim(Door.OPEN), Dim(), Door, Level)],
+        [converted(Reset(), Dim), converted(Clear(), Dim), converted(Dim(Door.OPEN), Level, Door)],
     ),
+    "typed dictionary": (Items, [*kept({"items": [1]}), converted(Order([1]), dict)]),
+    "plain data beside a record": (tuple[Add, Any], [converted((Remove([1]), Order([1])), Add, Remove)]),
     "scalars": (
         tuple[date, datetime, Decimal, Level, bytearray],
         kept((date.min, datetime(1970, 1, 1, tzinfo=UTC), Decimal("0.00"), Level.OFF, bytearray(b"a"))),

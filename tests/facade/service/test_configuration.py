@@ -2,6 +2,7 @@
 
 import os
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
@@ -74,7 +75,28 @@ def test_testing_avoids_configured_cluster(configured):
             shop.work("a")
             other.work("b")
             shop.check(2)
-        assert shop.seats.all.wait() == other.seats.all.wait() == configured.taken == ["real"]
+        for each in shop, other:
+            with pytest.raises(ConfigurationError, match=r"testing\(\) has ended"):
+                each.seats.take.wait("late")
+        with closing(Service(seats := Seats())):
+            assert seats.all.wait() == configured.taken == ["real"]
+
+
+@pytest.mark.parametrize("created", ["before", "within", "after"])
+def test_thread_that_outlives_a_test_never_reaches_the_configured_cluster(configured, created):
+    def take_late(shop):
+        assert has_ended.wait(HANG_S)
+        with closing((shop := shop or Shop()).service):
+            shop.seats.take.wait("late")
+
+    has_ended, tested = threading.Event(), Shop()
+    with ThreadPoolExecutor(1) as pool:
+        with tested.service.testing():
+            late = pool.submit(take_late, {"before": tested, "within": Shop(), "after": None}[created])
+        has_ended.set()
+        with pytest.raises(ConfigurationError, match="within the block"):
+            late.result(HANG_S)
+    assert configured.taken == []
 
 
 def test_each_test_starts_empty(caplog):

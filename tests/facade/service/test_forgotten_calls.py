@@ -6,6 +6,7 @@ import inspect
 import threading
 import warnings
 from contextlib import asynccontextmanager, suppress
+from datetime import date
 from functools import partial
 from types import MethodType
 from unittest.mock import create_autospec
@@ -37,6 +38,7 @@ from totora import (
     query,
 )
 from totora.objects import Once, Queue
+from totora.raft.api.lines import Line
 from totora.raft.api.members import Members
 from totora.sim.workloads.key_value import Command, KeyValue, Put
 
@@ -126,7 +128,7 @@ def test_call_in_synchronous_code_raises(entrance, slip):
                 (error,) = await asyncio.gather(
                     asyncio.to_thread(slip, method, arguments), return_exceptions=True
                 )
-                expected = ConfigurationError | RuntimeWarning if slip is as_condition else ConfigurationError
+                expected = ConfigurationError | TypeError if slip is as_condition else ConfigurationError
                 if not (isinstance(error, expected) and ".wait(" in str(error)):
                     silent.append(name)
         assert not silent
@@ -136,16 +138,15 @@ def test_call_in_synchronous_code_raises(entrance, slip):
 
 @pytest.mark.slow
 @entrances
-def test_pending_result_warns_as_a_condition(entrance):
+def test_call_is_refused_as_a_condition(entrance):
     async def scenario():
         silent = []
         async with opened(entrance) as objects:
             async for name, method, arguments in cases(objects):
                 result = method(*arguments)
-                with suppress(RuntimeWarning):  # Warnings are errors here.
+                with suppress(TypeError):
                     bool(result)
-                    if not (asyncio.isfuture(result) and result.done()):
-                        silent.append(name)
+                    silent.append(name)
                 task = asyncio.ensure_future(result)
                 assert repr(task)
                 if name in WAITING:
@@ -312,17 +313,19 @@ def test_run_as_a_statement_raises():
 
 
 @pytest.mark.slow
-def test_pending_result_warns_of_a_comparison_but_stays_in_collections():
+def test_call_is_refused_in_a_comparison_but_stays_in_collections():
     async def scenario():
         async with opened("node") as objects:
             async for name, method, arguments in cases(objects):
                 if name in WAITING:
                     continue
                 result = method(*arguments)
-                with pytest.warns(RuntimeWarning, match="compared"):
-                    _ = result != "blocked"
-                with pytest.warns(RuntimeWarning, match="compared"):
-                    _ = result == 0
+                for value in "blocked", 0, None, date.min, Line("a record", 1, ""):
+                    with pytest.raises(TypeError, match="compared"):
+                        _ = result == value
+                    with pytest.raises(TypeError, match="compared"):
+                        _ = value != result
+                assert result != object(), "a sentinel is no result"
                 mixed = ["a", None, 0, result]
                 mixed.remove(result)
                 assert result not in mixed
@@ -340,7 +343,7 @@ def test_once_is_still_a_coroutine_function():
 
 
 @pytest.mark.slow
-def test_repeated_query_of_a_service_warns_as_a_condition():
+def test_repeated_query_of_a_service_is_refused_as_a_condition():
     """After a few calls, the caller does its own I/O, which creates the future in another place."""
 
     class Door(Transactional):
@@ -356,10 +359,11 @@ def test_repeated_query_of_a_service_warns_as_a_condition():
     async def scenario():
         with Service(door := Door()).testing():
             for _ in range(30):
-                with pytest.warns(RuntimeWarning, match="await"):
-                    assert (result := door.opened())
+                with pytest.raises(TypeError, match="await"):
+                    bool(result := door.opened())
                 assert await result is False
-                assert result, "a finished result gives no warning"
+                with pytest.raises(TypeError, match="await"):
+                    bool(result)
 
     run(scenario())
 
@@ -399,13 +403,13 @@ def test_error_is_logged_if_the_loop_of_its_caller_has_ended(earlier_calls, is_c
 
 
 @pytest.mark.slow
-def test_iterator_warns_as_a_condition():
+def test_iterator_is_refused_as_a_condition():
     async def scenario():
         async with opened("node") as objects:
             iterators = [objects["Queue"].dead_letters, objects["Queue"].items(), objects["Dict"].items()]
             for iterator in iterators:
-                with pytest.warns(RuntimeWarning, match="always true"):
-                    assert iterator
+                with pytest.raises(TypeError, match="neither true nor false"):
+                    bool(iterator)
 
     run(scenario())
 
@@ -452,7 +456,7 @@ def test_call_of_a_node_in_synchronous_code_raises(node_and_client):
     assert silent == ["Node.propose", "Client.propose"], "only these send their request"
 
 
-def test_pending_result_of_a_node_warns_as_a_condition():
+def test_call_of_a_node_is_refused_as_a_condition():
     async def scenario():
         silent = []
         nodes = free_addresses(1)
@@ -462,10 +466,9 @@ def test_pending_result_of_a_node_warns_as_a_condition():
         ):
             for name, method, arguments in node_cases(node, client):
                 result = method(*arguments)
-                with suppress(RuntimeWarning):  # Warnings are errors here.
+                with suppress(TypeError):
                     bool(result)
-                    if not (asyncio.isfuture(result) and result.done()):
-                        silent.append(name)
+                    silent.append(name)
                 if inspect.iscoroutine(result):
                     result.close()
                 elif not result.cancel():
@@ -475,11 +478,36 @@ def test_pending_result_of_a_node_warns_as_a_condition():
     run(scenario())
 
 
-def test_finished_coroutine_is_true_without_a_warning(node_and_client):
+def test_finished_coroutine_is_refused_as_a_condition(node_and_client):
     node, _ = node_and_client
     coroutine = node.read_index(timeout_s=HANG_S)
     node.wait(lambda: coroutine)
-    assert coroutine
+    with pytest.raises(TypeError, match="await"):
+        bool(coroutine)
+
+
+def test_iterators_of_a_node_are_refused_as_conditions(node_and_client):
+    node, _ = node_and_client
+    for iterator in node.entries(), node.wait(node.leaders):
+        with pytest.raises(TypeError, match="iterate over it"):
+            bool(iterator)
+
+
+def test_call_as_a_condition_keeps_the_effect_of_a_command():
+    class Asking:
+        def apply(self, _: str) -> tuple[bool, bool]:
+            return bool(calls[0]), calls[0] == 1
+
+        def query(self, _: None) -> None: ...
+
+    async def scenario():
+        async with Node(1, free_addresses(1), machine=Asking(), data_dir=":memory:") as node:
+            calls.append(node.query(None))
+            assert await node.apply("a") == (True, False)
+            await calls[0]
+
+    calls = []
+    run(scenario())
 
 
 def test_coroutine_methods_of_a_node_keep_their_types(node_and_client):
@@ -508,8 +536,8 @@ def test_thread_proposes_through_the_event_loop(node_and_client, position):
         thread.join()
         futures.append(caller.propose(4))
         for future in futures:
-            with pytest.warns(RuntimeWarning, match="pending"):
-                assert future
+            with pytest.raises(TypeError, match="await"):
+                bool(future)
 
     caller.wait(on_loop)
     futures.append(caller.propose(5))

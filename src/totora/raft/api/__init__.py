@@ -12,7 +12,7 @@
 - `futures`: futures for the outcomes of requests.
 - `interrupts`: tells the exception of a signal handler from a fault of the data.
 - `leadership`: tells a program about the leadership of its node.
-- `lines`: lines of the user's program.
+- `lines`: finds the user's program, or a state machine, on the stack.
 - `members`: `node.members` and `client.members`: list and change the members of the cluster.
 - `owners`: the thread or task that takes a lease.
 - `pending`: what a call returns until it is awaited.

@@ -1,10 +1,26 @@
-"""Finds the line of the user's program that has called totora, so that a warning can point to it."""
+"""Finds on the stack what has called totora: a line of the user's program, or a state machine."""
 
 from __future__ import annotations
 
 import sys
 import warnings
-from typing import NamedTuple
+from typing import Final, NamedTuple
+
+_CALLS_MACHINES: Final = (
+    "totora.state.apply",
+    "totora.state.replica",
+    "totora.state.stored",
+    "totora.state.supervision",
+)
+"""The packages that call the methods of a state machine."""
+
+_CALLS_CALLBACKS: Final = (
+    "totora.raft.api",
+    "totora.facade.machine_api",
+    "totora.facade.log_api",
+    "totora.facade.delayed",
+)
+"""The modules that pass a result on to the user's callbacks, while the applier is still on the stack."""
 
 
 class Line(NamedTuple):
@@ -25,6 +41,24 @@ def users_line() -> Line | None:
             return Line(frame.f_code.co_filename, frame.f_lineno, module)
         frame = frame.f_back
     return None
+
+
+def is_within_machine() -> bool:
+    """Whether the caller's caller is code of a state machine that a node is running.
+
+    This reads the stack, because a flag around each call of a machine would slow down all commands of all programs.
+    """
+    # A process that has not imported this module runs no state machine, so the stack need not be searched.
+    frame = sys._getframe(2) if "totora.state.apply" in sys.modules else None
+    while frame is not None:
+        module = str(frame.f_globals.get("__name__"))
+        # The machine has already returned when a callback receives its result.
+        if module.startswith(_CALLS_CALLBACKS):
+            return False
+        if module.startswith(_CALLS_MACHINES):
+            return True
+        frame = frame.f_back
+    return False
 
 
 def warn_at_users_line(text: str) -> None:

@@ -324,41 +324,53 @@ def test_step_that_is_cancelled_loses_nothing() -> None:
     play(scenario)
 
 
-def warnings_of(caplog: pytest.LogCaptureFixture) -> list[dict[str, int]]:
-    return [vars(each)["fields"] for each in caplog.records if vars(each).get("event") == "watch_ahead"]
+async def first_watched(api, position):
+    return [await anext(api.watch(position))]
 
 
-@pytest.mark.parametrize("pause_s", [0.05, 20])
-@pytest.mark.parametrize("ahead", [0, 1, 2, 10])
+async def all_entries(api, position):
+    return [entry async for entry in api.entries(position)]
+
+
+READS = {
+    "watch": first_watched,
+    "entries": all_entries,
+    "index_range": lambda api, position: api.index_range(position),
+}
+
+
+@pytest.mark.parametrize("read", READS)
 @pytest.mark.parametrize("at_client", [False, True])
-def test_watch_beyond_the_log_warns_once_and_waits(
-    at_client: bool, ahead: int, pause_s: float, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_position_beyond_the_log_is_refused(at_client: bool, read: str) -> None:
     async def scenario(world: World) -> None:
         await world.start_all()
         node = (await world.elected()).running
         await world.sleep(1)
-        last = (await node.propose("0")).index
+        last = await node.propose("last")
         async with client_elsewhere(world) as client:
-            step = asyncio.ensure_future(anext((client if at_client else node).watch(last + ahead)))
-            await world.sleep(pause_s)
-            for number in range(1, 11):
-                await node.propose(f"{number}")
-            assert (await step).value == f"{ahead}"
-        assert warnings_of(caplog) == ([{"index": last + ahead, "last_index": last}] if ahead > 1 else [])
+            api = client if at_client else node
+            for ahead in 2, 10:
+                with pytest.raises(Compacted, match="another history") as raised:
+                    await READS[read](api, last.index + ahead)
+                assert raised.value.first_index == 1
+            assert await READS[read](api, last.index) == [last]
+            at_end = asyncio.ensure_future(READS[read](api, last.index + 1))
+            await world.sleep(1)
+            added = await node.propose("next")
+            assert await at_end == ([added] if read == "watch" else [])
 
     play(scenario)
 
 
-def test_lagging_node_does_not_warn_of_a_valid_position(caplog: pytest.LogCaptureFixture) -> None:
+@pytest.mark.parametrize("read", READS)
+def test_lagging_node_accepts_a_valid_position(read: str) -> None:
     with Cluster(3, entry_type=str) as cluster:
         lagging = min(cluster.others(cluster.start().leader()))
         cluster.partition({lagging})
         entry = [cluster.propose(value, at=cluster.leader()) for value in "abc"][-1]
-        step = cluster.spawn(lambda node: anext(node.watch(entry.index)), at=lagging)
-        cluster.advance(12).heal()
-        assert step.result() == entry
-    assert warnings_of(caplog) == []
+        step = cluster.spawn(lambda node: READS[read](node, entry.index), at=lagging)
+        cluster.advance(12 if read == "watch" else 1).heal()
+        assert step.result() == [entry]
 
 
 def test_node_begins_a_watch_without_a_leader() -> None:
