@@ -1,6 +1,8 @@
 """Runs the service of the page on threads as three processes, and takes its quorum away."""
 
 import json
+import re
+import shutil
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from http.client import HTTPConnection
@@ -10,7 +12,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.examples.process import Process
-from tests.machinery.pages import write_files
+from tests.machinery.pages import Terminal, block, guide, write_files
 
 pytestmark = pytest.mark.slow
 
@@ -99,3 +101,19 @@ def test_service_keeps_each_event_once_through_an_outage_and_ends_properly(tmp_p
         for id in 2, 3:
             audit.processes[id].program.terminate()
             assert audit.processes[id].program.wait(HANG_S) == 0, audit.processes[id].lines
+
+
+@pytest.mark.skipif(not shutil.which("curl"), reason="the page uses curl")
+def test_commands_of_the_page_work(tmp_path):
+    write_files(tmp_path, "threads")
+    names = [f"{kind}00{id}" for kind in "789" for id in (1, 2, 3)]
+    ports = {name: port for name, (_, port) in zip(names, free_addresses(9).values(), strict=True)}
+    commands = re.sub(
+        r"\b[789]00\d\b", lambda found: str(ports[found[0]]), block(guide("threads"), "sh", "curl")
+    )
+    commands = re.sub(r"=([89]00\$id)", r"=${ports[\1]}", commands)
+    table = " ".join(f"[{name}]={port}" for name, port in ports.items())
+    with Terminal(tmp_path, no_proxy="*") as terminal:
+        output = terminal.run(f"ports=({table})\n{commands}")
+    assert '{"login-17": "ann logged in"}' in output
+    assert "ok\n" in output
