@@ -17,6 +17,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import run
 from tests.machinery import probe
+from tests.machinery.lossy_snapshots import lossy_snapshots
 from tests.machinery.nodes import QUICK
 from totora import ConfigurationError, Node, Replicated, SnapshotFailed, command
 from totora.classes.values.attributes import Attribute
@@ -84,7 +85,7 @@ def test_snapshot_opens_after_annotation_is_fixed(tmp_path: Path, monkeypatch: p
     """The first release did not check the types when it wrote a snapshot."""
 
     async def scenario() -> None:
-        with monkeypatch.context() as patch:
+        with lossy_snapshots(), monkeypatch.context() as patch:
             patch.setattr(Attribute, "pieces", lambda *_, **__: ())
             async with started(tmp_path, Account()) as (node, account):
                 await account.add(0.5)

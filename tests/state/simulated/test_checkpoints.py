@@ -6,6 +6,7 @@ import pytest
 
 from tests.classes.upgrades.bookings import Service, release
 from tests.machinery import probe
+from tests.machinery.lossy_snapshots import lossy_snapshots
 from totora import Baseline, ReplayMismatch, Replicated, command
 from totora.classes.objects import Objects
 from totora.sim.world import Host
@@ -281,7 +282,7 @@ def test_late_mark_does_not_cancel_a_snapshot():
         writer.write()
         await node.snapshot()
 
-    with Service(1) as service:
+    with lossy_snapshots(), Service(1) as service:
         service.deploy(release(is_exact=False)).ask(1, "book", 8)
         service.stop(1).deploy(release(9, is_exact=False)).ask(1, "book", 1)
         service.call(snapshot_before_a_mark, at=1)

@@ -7,6 +7,7 @@ import pytest
 
 from tests.classes.upgrades.bookings import Extra, Service, release
 from tests.machinery import probe
+from tests.machinery.lossy_snapshots import lossy_snapshots
 from tests.machinery.marks import marked
 from tests.state.simulated.quarantines import diverging, quarantined, snapshot
 from totora import ConfigurationError, NotYet, Replicated, Unavailable, command, query
@@ -81,7 +82,7 @@ def test_quarantine_is_durable_without_a_checkpoint(end):
 @pytest.mark.parametrize("snapshot_is", ["missing", "right", "wrong"])
 def test_restart_ends_a_quarantine_without_checkpoints_only_if_it_repairs(snapshot_is, is_leader, end):
     inexact = release(is_exact=False)
-    with Service() as service:
+    with lossy_snapshots(), Service() as service:
         service.deploy(inexact).settle().transfer(1 if is_leader else 2)
         service.ask(2, "reserve", 1)
         if snapshot_is == "right":
@@ -117,7 +118,7 @@ class Total(Replicated):
 @pytest.mark.parametrize("has_cause", [False, True])
 @pytest.mark.parametrize("has_snapshot", [False, True])
 def test_quarantine_stays_while_an_inexact_attribute_differs(has_snapshot, has_cause):
-    with Service() as service:
+    with lossy_snapshots(), Service() as service:
         service.deploy(Total, 2, 3).deploy(Total, 1, skew=1).settle().ask(2, "add", 8)
         if has_snapshot:
             snapshot(service.advance(0.5), 1)
