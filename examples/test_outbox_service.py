@@ -2,6 +2,7 @@
 
 import asyncio
 import sqlite3
+from queue import SimpleQueue
 from time import time
 
 import pytest
@@ -43,7 +44,7 @@ def test_failed_mail_comes_again_later_with_its_id(monkeypatch: pytest.MonkeyPat
             raise ConnectionError
 
     monkeypatch.setattr(outbox_service, "send", fail_once)
-    with service.testing():  # This runs no `leader_task`, so the test makes its steps.
+    with service.testing():  # Without `leader_task=True`, the test makes its steps.
         seats.hold.wait("A1", 600)
         (mail,) = seats.due_mails.wait(time())
         asyncio.run(deliver(*mail))
@@ -52,3 +53,15 @@ def test_failed_mail_comes_again_later_with_its_id(monkeypatch: pytest.MonkeyPat
         asyncio.run(deliver(*mail))
         assert seats.due_mails.wait(time() + RETRY_S) == []
     assert attempts == [mail[0], mail[0]]
+
+
+def test_leader_sends_the_mail_of_a_hold(monkeypatch: pytest.MonkeyPatch) -> None:
+    sent: SimpleQueue[str] = SimpleQueue()
+
+    async def send(id: str, text: str) -> None:
+        sent.put(text)
+
+    monkeypatch.setattr(outbox_service, "send", send)
+    with service.testing(leader_task=True):
+        seats.hold.wait("A1", 600)
+        assert sent.get(timeout=60) == "A1 is held"

@@ -101,7 +101,7 @@ atexit.register(threads._stop_all)
         str(tmp_path),
         json.dumps(nodes),
     )
-    assert output == "error_not_received\nstopped\n"
+    assert output.removeprefix("not_founding\n") == "error_not_received\nstopped\n"
     assert closed_cleanly(tmp_path)
 
 

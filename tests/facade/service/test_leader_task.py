@@ -1,0 +1,102 @@
+"""`service.testing(leader_task=True)` runs the task as `totora run` does, and its mistakes fail the test."""
+
+import asyncio
+import threading
+from queue import SimpleQueue
+
+import pytest
+
+from support.waiting import HANG_S
+from totora import ConfigurationError, Service
+from totora.facade.service import leader_task
+from totora.objects import Counter
+
+
+class Sum:
+    total = 0
+
+    def apply(self, number: int) -> int:
+        self.total += number
+        return self.total
+
+    def query(self, _: None) -> int:
+        return self.total
+
+
+def service_of(kind, results):
+    """Return a service whose task adds 1 at its start and 10 in its cleanup, and reports the results."""
+
+    async def awaiting(lead):
+        add = counter.add if kind == "objects" else service.apply
+        results.put(await add(1))
+        try:
+            await asyncio.Event().wait()
+        finally:
+            results.put(await add(10))
+
+    def blocking(lead):
+        results.put(service.wait(service.apply, 1))
+        lead.lost.wait()
+        results.put(service.wait(service.apply, 10))
+
+    if kind == "objects":
+        service = Service(counter := Counter(), leader_task=awaiting)
+    else:
+        service = Service(machine=Sum(), leader_task=blocking if kind == "thread" else awaiting)
+    return service
+
+
+@pytest.mark.parametrize("kind", ["machine", "thread", "objects"])
+def test_task_runs_only_on_request_and_ends_within_the_block(kind):
+    service = service_of(kind, results := SimpleQueue())
+    with service.testing():
+        assert "totora-leader-task" not in [each.name for each in threading.enumerate()]
+    for _ in range(2):
+        with service.testing(leader_task=True):
+            assert results.get(timeout=HANG_S) == 1
+        assert results.get_nowait() == 11
+
+
+@pytest.mark.parametrize("kind", ["machine", "thread", "objects"])
+def test_block_may_end_before_the_task_has_begun(kind):
+    service = service_of(kind, SimpleQueue())
+    for _ in range(3):
+        with service.testing(leader_task=True):
+            pass
+
+
+def test_task_is_started_again_and_its_first_error_fails_the_test(monkeypatch):
+    def task(lead):
+        runs.put(None)
+        raise errors.pop(0) if errors else KeyError
+
+    monkeypatch.setattr(leader_task, "PAUSE_S_MIN", 0.01)
+    runs, errors, service = SimpleQueue(), [ValueError("first")], Service(machine=Sum(), leader_task=task)
+    with pytest.raises(ValueError, match="first"), service.testing(leader_task=True):
+        assert [runs.get(timeout=HANG_S) for _ in range(2)] == [None, None]
+    with service.testing():
+        assert service.wait(service.apply, 1) == 1, "the failed block has cleaned up"
+
+
+def test_task_that_ignores_the_end_fails_the_test(monkeypatch):
+    def task(lead):
+        has_begun.set()
+        may_end.wait(HANG_S)
+
+    monkeypatch.setattr(leader_task, "CANCEL_AGAIN_S", 0.01)
+    has_begun, may_end = threading.Event(), threading.Event()
+    service = Service(machine=Sum(), leader_task=task)
+    with (
+        pytest.raises(ConfigurationError, match=r"let it watch `lead\.lost`"),
+        service.testing(leader_task=True),
+    ):
+        assert has_begun.wait(HANG_S)
+    may_end.set()
+    for thread in threading.enumerate():
+        if thread.name == "totora-leader-task":
+            thread.join(HANG_S)
+
+
+def test_service_without_a_task_is_refused():
+    with pytest.raises(ConfigurationError, match="has no leader_task"):
+        Service(machine=Sum()).testing(leader_task=True).__enter__()
