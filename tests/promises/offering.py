@@ -1,0 +1,192 @@
+"""Offers calls to a simulated cluster, whether or not earlier ones have ended, and records their outcomes."""
+
+import asyncio
+import sqlite3
+from collections import Counter
+from contextlib import AsyncExitStack
+from typing import NamedTuple
+
+import msgspec
+
+from totora import Client, RaftError, Settings, SqliteMachine, command
+from totora.sim import World
+
+
+class Case(NamedTuple):
+    """kind: "log", "memory", "stored" or "methods". place: "client" of the leader, or in the "leader" or a "follower"."""
+
+    kind: str
+    place: str = "client"
+    senders: int = 1
+    command_ms: float = 100
+    trip_ms: float = 1
+    sync_ms: float = 2
+    size_bytes: int = 0
+    bytes_per_s: int | None = None
+
+
+class Order(msgspec.Struct, frozen=True, tag=True):
+    number: int
+    cost_ms: float
+    picture: bytes
+
+
+class Memory:
+    def __init__(self, execute):
+        self._execute = execute
+
+    def apply(self, order: Order) -> None:
+        self._execute(self, order.number, order.cost_ms)
+
+    def query(self, _: None) -> None:
+        pass
+
+
+class Stored(Memory):
+    is_storage_failure = None
+
+    def open(self, directory):
+        self.db = sqlite3.connect(directory / "orders.db", isolation_level=None, check_same_thread=False)
+        self.db.execute("PRAGMA synchronous = OFF")
+
+    def close(self):
+        self.db.close()
+
+    def applied_index(self):
+        return self.db.execute("PRAGMA user_version").fetchone()[0]
+
+    def apply(self, order: Order, index: int) -> None:
+        super().apply(order)
+        self.db.execute(f"PRAGMA user_version = {index}")
+
+
+class Methods(SqliteMachine):
+    tables = "CREATE TABLE orders (number, picture)"
+
+    def __init__(self, execute):
+        self._execute = execute
+
+    @command
+    def order(self, number: int, cost_ms: float, picture: bytes) -> None:
+        self.db.execute("INSERT INTO orders VALUES (?, ?)", (number, picture))
+        self._execute(self, number, cost_ms)
+
+
+MACHINES = {"log": lambda _: None, "memory": Memory, "stored": Stored, "methods": Methods}
+
+
+class Call(NamedTuple):
+    outcome: str
+    began_s: float
+    ended_s: float
+
+
+class Trial:
+    """A cluster of three and its senders.
+
+    calls: the calls that have ended, by their numbers.
+    executed: the numbers of the commands that have run, in that order.
+    """
+
+    def __init__(self, case):
+        self.case, self.calls, self.executed, self.tasks = case, {}, {}, []
+        self.world = World(
+            1,
+            settings=Settings(),
+            entry_type=Order if case.kind == "log" else None,
+            machine=lambda: MACHINES[case.kind](self._execute),
+        )
+        self._picture = self.world.chance.randbytes(case.size_bytes)
+
+    def _execute(self, machine, number, cost_ms):
+        self.executed[number] = None
+        for host in self.world.hosts.values():
+            if host.machine is machine and self.case.kind != "memory":
+                host._machine_thread.spend(round(cost_ms * 1e6))
+            # All simulated hosts share one processor, so only the senders' node takes the time.
+            elif host.machine is machine and host is self.host:
+                self.world.loop.spend(round(cost_ms * 1e6))
+
+    @property
+    def now_s(self):
+        return self.world.loop.now_ns / 1e9
+
+    def run(self, scenario):
+        """Return the result of `scenario(self)`, after checking what holds for all calls."""
+
+        async def play(world):
+            await world.start_all()
+            self.leader = await world.elected()
+            self.host = world.hosts[self.leader.id % 3 + 1] if self.case.place == "follower" else self.leader
+            self.set_links(self.case.trip_ms, self.case.bytes_per_s)
+            for host in world.hosts.values():
+                host.writer.delay_ns = (round(self.case.sync_ms * 1e6),) * 2
+            self.senders = [] if self.case.place == "client" else [(self.host.running, self.host.machine)]
+            async with AsyncExitStack() as stack:
+                while len(self.senders) < self.case.senders:
+                    self.senders.append(await self._client(stack))
+                result = await scenario(self)
+                await asyncio.gather(*self.tasks)
+                return result
+
+        result = self.world.run(play)
+        for number, call in self.calls.items():
+            assert call.outcome in ("acknowledged", "OutcomeUnknown") or number not in self.executed, call
+        for sender in range(self.case.senders):
+            own = [number for number in self.executed if number % self.case.senders == sender]
+            own = [number for number in own if self.calls[number].outcome == "acknowledged"]
+            assert own == sorted(own), "the calls of a sender keep their order"
+        return result
+
+    async def _client(self, stack):
+        machine, ports = MACHINES[self.case.kind](None), self.world.client_ports(self.world.fork())
+        types = {"entry_type": Order} if machine is None else {"machine": machine}
+        client = Client({self.leader.id: self.world.nodes[self.leader.id]}, ports=lambda: ports, **types)
+        return await stack.enter_async_context(client), machine
+
+    def set_links(self, trip_ms, bytes_per_s=None):
+        for one in self.world.hosts.values():
+            for other in self.world.hosts.values():
+                if one is not other:
+                    self.world.network.set_distance(one.name, other.name, round(trip_ms * 5e5), bytes_per_s)
+
+    def call(self, timeout_s=5, cost_ms=None, *, waits_for_result=True):
+        """Begin a call, and return a task with the name of its outcome."""
+        number, cost_ms = len(self.tasks), self.case.command_ms if cost_ms is None else cost_ms
+        api, machine = self.senders[number % len(self.senders)]
+
+        async def call():
+            began_s, outcome = self.now_s, "acknowledged"
+            try:
+                if self.case.kind == "methods":
+                    await machine.order.using(timeout_s=timeout_s)(number, cost_ms, self._picture)
+                else:
+                    send = api.apply if waits_for_result and self.case.kind != "log" else api.propose
+                    await send(Order(number, cost_ms, self._picture), timeout_s=timeout_s)
+            except RaftError as error:
+                outcome = type(error).__name__
+            self.calls[number] = Call(outcome, began_s, self.now_s)
+            return outcome
+
+        self.tasks.append(self.world.task(call()))
+        return self.tasks[-1]
+
+    async def possible_rate(self):
+        """Return the rate at which a burst of patient calls is served."""
+        began_s = self.now_s
+        assert await outcomes_of([self.call(600) for _ in range(40)]) == {"acknowledged": 40}
+        return 40 / (self.now_s - began_s)
+
+    async def offer(self, rate, seconds, **options):
+        """Begin calls at random times with this mean rate, and return their tasks."""
+        chance, tasks, due_s = self.world.fork(), [], self.now_s
+        end_s = due_s + seconds
+        while (due_s := due_s + chance.expovariate(rate)) < end_s:
+            if due_s > self.now_s:
+                await self.world.sleep(due_s - self.now_s)
+            tasks.append(self.call(**options))
+        return tasks
+
+
+async def outcomes_of(tasks):
+    return Counter(await asyncio.gather(*tasks))
