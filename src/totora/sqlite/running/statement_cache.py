@@ -19,20 +19,21 @@ _PLACES: Final = 128
 class StatementCache:
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection: Final = connection
-        self._long: Final[set[str]] = set()
+        self._long: Final[dict[int, int]] = {}
+        """The lengths of the long statements by their hashes, because their texts would need the memory twice."""
 
     def note(self, sql: str) -> None:
         """Count a statement that is about to run. If it is long and new, first empty a cache that is too large."""
-        if len(sql) > CHECKED_CHARACTERS_MAX and sql not in self._long:
+        if len(sql) > CHECKED_CHARACTERS_MAX and hash(sql) not in self._long:
             self.limit()
-            self._long.add(sql)
+            self._long[hash(sql)] = len(sql)
 
     def limit(self) -> None:
         """Empty the cache if its long statements exceed `LONG_CHARACTERS_MAX`.
 
         `sqlite3` cannot clear its cache, so empty statements take all places.
         """
-        if self._long and sum(map(len, self._long)) > LONG_CHARACTERS_MAX:
+        if self._long and sum(self._long.values()) > LONG_CHARACTERS_MAX:
             # If this fails, for example after an interruption, a later call tries again.
             with suppress(sqlite3.Error, MemoryError):
                 for number in range(_PLACES):
