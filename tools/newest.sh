@@ -27,5 +27,6 @@ else
     run_tests
     # The slow tests of the code that depends most on other packages.
     run_tests -m 'slow and not release and not alone' tests/cli tests/django tests/frameworks tests/http tests/schema \
-        tests/sqlite/connections/test_dialect.py tests/sqlite/connections/test_suite.py
+        tests/sqlite/connections/test_dialect.py tests/sqlite/connections/test_flushes.py \
+        tests/sqlite/connections/test_suite.py
 fi

@@ -48,7 +48,7 @@ for file in classes/values/test_checksums classes/plain/test_cycles classes/read
 done
 # The lowest dependencies also run these, which use the packages of the extras. etcdctl may not be installed.
 extras='tests/cli/test_usage.py tests/cli/test_members.py tests/cli/test_certs.py tests/django/test_backend.py
-        tests/etcd/test_flags.py tests/etcd/test_logins.py tests/http/test_header_blocks.py
+        tests/etcd/test_flags.py tests/etcd/test_logins.py tests/http/test_header_blocks.py tests/sqlite/connections/test_flushes.py
         tests/sqlite/connections/test_dialect.py --deselect=tests/cli/test_certs.py::test_etcdctl_accepts_the_certificates'
 own=$(.venv/bin/python -c 'import sys; print("%d.%d" % sys.version_info[:2])')
 
