@@ -54,6 +54,7 @@ CASES: Final = {
     "log_uses": Plan(160, "--rounds 5 --seconds 2", "--rounds 1 --seconds 0.1 --entries 1000"),
     "shop": Plan(265, "--rounds 3 --seconds 5 --calls mix page transfer", TINY_SHOP),
     "django_pages": Plan(380, "--rounds 5 --seconds 2", "--rounds 1 --seconds 0.05 --workers 1"),
+    "orm_jobs": Plan(120, "--rounds 3 --seconds 0.2", "--rounds 1 --seconds 0.01 --scale 0.01"),
     "web_workers": Plan(115, "--rounds 3 --seconds 2", "--rounds 1 --seconds 0.1 --workers 1,2"),
     "etcd_api": Plan(110, "--rounds 3 --seconds 2", "--rounds 1 --seconds 1"),
 }

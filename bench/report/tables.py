@@ -10,6 +10,7 @@ from bench.harness.loads import read_loads
 from bench.report.django_pages import django_pages, django_transactions
 from bench.report.log_uses import log_uses
 from bench.report.markdown import NOT_MEASURED, paragraph, table, with_trial_warning
+from bench.report.orm_jobs import orm_jobs
 from bench.report.results import Case, Results
 from bench.report.shop import shop, sqlite_shop
 from bench.report.steady import steady
@@ -131,6 +132,7 @@ MEASURED_BY: Final[dict[Block, str]] = {
     sqlite_shop: "sqlite_shop",
     tickets: "tickets",
     django_pages: "django_pages",
+    orm_jobs: "orm_jobs",
     shop: "shop",
     web_workers: "web_workers",
     etcd_api: "etcd_api",
