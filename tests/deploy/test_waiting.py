@@ -12,9 +12,9 @@ from tests.deploy.page import FOR_DJANGO
 
 pytestmark = pytest.mark.slow
 
-BUILDING = "the node is starting: it reads and checks its data"
-APPLYING = "2 entries are not executed yet"
-COMPARING = "the state is being compared with that of the other members"
+BUILDING = "the node is starting: it reads and checks its data [reason=busy]"
+APPLYING = "2 entries are not executed yet [reason=busy]"
+COMPARING = "the state is being compared with that of the other members [reason=busy]"
 LEADERLESS = "no leader has answered since the start"
 DOWN = "connection refused"
 
@@ -24,10 +24,8 @@ def test_scripts_ask_for_the_reason_and_need_no_words(asked, trigger, desk):
     assert "100 s so far" in desk.run("./switch.sh 1", {asked: ["it works [reason=busy]"] * 8}, trigger)
 
 
-@pytest.mark.parametrize(
-    "refusal", ["it is the last voter with the original rows", "no [reason=last_original]"]
-)
-def test_deploy_does_not_begin_if_one_node_has_the_only_original_rows(refusal, desk):
+def test_deploy_does_not_begin_if_one_node_has_the_only_original_rows(desk):
+    refusal = "no [reason=last_original]"
     assert refusal in desk.run("./deploy.sh 2", {"status": [refusal]}, code=1)
     assert not desk.times_of("totora-backup")
 
@@ -53,7 +51,7 @@ def test_script_waits_for_a_busy_node_and_says_so(command, trigger, next_step, d
 
 def test_restart_waits_for_followers_that_have_become_busy_since_the_first_check(desk):
     refusals = "it is 1 entry behind", "it is 2 entries behind", "its state is being compared"
-    answers = [each for each in refusals for _ in range(4)]
+    answers = [f"{each} [reason=busy]" for each in refusals for _ in range(4)]
     answers.insert(2, "timed out")
     assert "entry behind" in desk.run("./deploy.sh 2", {"status": answers})
     assert desk.times_of("2 set -e; restart-web") == [260]
