@@ -154,7 +154,7 @@ def test_hooks_of_later_base_classes_run():
         for seats in guarded, Both():
             seats.note = "set"
             assert (seats.note, seats.computed) == ("SET", "read")
-        with pytest.warns(RuntimeWarning, match="@command"):
+        with pytest.raises(ConfigurationError, match="@command"):
             guarded.taken = []
 
 
@@ -169,12 +169,15 @@ def test_thread_name_does_not_allow_reading_state(shop):
         pool.submit(shop.seats.is_free, "A1").result()
 
 
-def test_reading_state_at_client_warns():
+def test_reading_state_at_client_is_refused():
     class Own(Seats):
         pass
 
-    with Client(free_addresses(1), objects=[seats := Own()]), pytest.warns(RuntimeWarning, match="@query"):
-        assert seats.is_free("A1")
+    with (
+        Client(free_addresses(1), objects=[seats := Own()]),
+        pytest.raises(ConfigurationError, match="@query"),
+    ):
+        seats.is_free("A1")
     assert vars(Own).keys().isdisjoint(("__getattribute__", "__setattr__"))
 
 
