@@ -146,12 +146,18 @@ for name in settings.DATABASES["default"]["NAME"], connection.settings_dict["NAM
         (["django-admin", "test"], "test", True),
     ],
 )
-def test_only_the_command_test_gets_the_temporary_node(arguments, command, is_test):
+@pytest.mark.parametrize("in_thread", [False, True])
+def test_only_the_command_test_gets_the_temporary_node(arguments, command, is_test, in_thread):
     """command: what the program lets Django execute, whose start uses the database as `AppConfig.ready` may."""
     program = f"""
     import sys
     from django.core.management import execute_from_command_line
+    from concurrent.futures import ThreadPoolExecutor
+    from totora.django.creation import database_of_process
     def write():
+        with ThreadPoolExecutor() as pool:
+            chosen = pool.submit(database_of_process).result() if {in_thread} else database_of_process()
+        assert (chosen is not database) == {is_test}
         connection.cursor().execute("CREATE TABLE notes (text)")
         connection.close()
         sys.exit()
