@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import functools
 from collections.abc import Callable
-from typing import Any, Concatenate, ParamSpec
+from typing import Any, Concatenate, Final, ParamSpec
 
 import click
 import msgspec
+from click.core import ParameterSource
 
 from ...environment import variable_of
+from ...raft.system.resolving import is_name, wait_for_names
 from ...types import Address, NodeId
 from .options import (
     Security,
@@ -21,6 +24,9 @@ from .options import (
 )
 
 P = ParamSpec("P")
+
+SHORT_TIMEOUT_S: Final = 5.0
+"""The longest timeout that ends before a lookup does while the first name server is down."""
 
 _hosts_option = click.option(
     "--tls-hosts",
@@ -63,6 +69,14 @@ class ClusterOptions(msgspec.Struct, frozen=True):
             )
 
 
+def wait_for_dns(options: ClusterOptions) -> None:
+    """Look up the names of the nodes before a short default timeout begins. A --timeout of the user includes the lookups."""
+    is_given = click.get_current_context().get_parameter_source("timeout") == ParameterSource.COMMANDLINE
+    names = [address for address in options.nodes.values() if is_name(address[0])]
+    if names and not is_given and options.timeout_s <= SHORT_TIMEOUT_S:
+        asyncio.run(wait_for_names(names))
+
+
 def cluster_options(
     timeout_s: float = 5.0,
     timeout_help: str | None = "Timeout for each response.",
@@ -93,6 +107,7 @@ def cluster_options(
             options = ClusterOptions(nodes or {}, security, timeout, as_json)
             if nodes_required:
                 options.require_nodes()
+                wait_for_dns(options)
             command(options, *args, **kwargs)
 
         decorated: Callable[..., None] = security_options(_hosts_option(gathered))

@@ -81,6 +81,26 @@ async def values(host: Host) -> list[str]:
     return [entry.value async for entry in host.running.entries()]
 
 
+def test_slow_names_are_resolved_at_the_same_time() -> None:
+    """Each lookup takes as long as it does while the first name server is down."""
+
+    async def scenario(world: World) -> None:
+        async def resolve(name: Address) -> Sequence[Address]:
+            await world.sleep(5.001)
+            return [name]
+
+        for host in world.hosts.values():
+            host.discovery = Discovery(list(world.addresses.values()), 5, world.addresses[host.id], resolve)
+        tasks = {id: world.loop.create_task(host.start()) for id, host in world.hosts.items()}
+        await world.sleep(24)
+        assert all(task.done() for task in tasks.values()), "one name after the other would take 25 s a round"
+        await done(tasks)
+        await world.elected()
+        await world.stop_all()
+
+    World(1, size=5).run(scenario)
+
+
 @pytest.mark.parametrize("size", [1, 2, 3, 5])
 def test_shared_name_bootstraps_one_cluster(size: int) -> None:
     """All nodes begin with the same list of members, which contains their data directories. Then they accept requests."""
