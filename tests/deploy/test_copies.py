@@ -46,6 +46,26 @@ def test_host_with_the_file_copies_each_night_and_fails_with_restic(desk, tmp_pa
     assert "of-the-application" not in printed
 
 
+@pytest.mark.parametrize("programs", [pytest.param(PROGRAMS, marks=MARKS, id="restic")])
+def test_latest_copy_has_the_newest_backup_whichever_host_copies_last(desk, tmp_path, programs):
+    """The later hosts have only an old backup and an unfinished one, and no backup at all."""
+    path = f"export PATH={programs}:$PATH RESTIC_CACHE_DIR=cache"
+    desk.write("environment", FOR_DJANGO)
+    desk.write("restic.env", f"RESTIC_REPOSITORY='{tmp_path}/copies'\nRESTIC_PASSWORD='secret'\n")
+    configure(desk, tmp_path)
+    desk.run(f"{path}; {block(PAGE, 'sh', 'restic init')}")
+    old, new = "2026-01-01T031500Z.backup", "2026-01-11T031500Z.backup"
+    folder = tmp_path / "var/backups/totora"
+    folder.mkdir(parents=True, exist_ok=True)
+    for names in [old, new], [old, "2026-01-12T031500Z.backup.tmp"], ["last.backup"]:
+        for name in names:
+            (folder / name).write_text("rows")
+        desk.run(f"{path}; ../usr/local/sbin/totora-copy-backups")
+        for name in names:
+            (folder / name).unlink()
+    assert new in desk.run(f"{path}; {block(PAGE, 'sh', 'restic ls')}")
+
+
 EXPANDED = [
     *("k7$Vq2", '"k7$Vq2"', "$Vq2", "k7$9Vq2", "k7$$Vq2", "k7$#Vq2", "k7$@Vq2", "k7${Vq2}", "${k7}Vq2"),
     *("'k7'$Vq2", '"k 7$Vq2"', "\"k'7$Vq2'\"", '"k(7"$Vq2', r"k\$7$Vq2", r"k7\\$Vq2", r"k7\Vq2"),
