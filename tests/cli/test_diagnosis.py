@@ -283,6 +283,16 @@ def test_only_voters_that_can_answer_count_for_the_margin(size):
         assert names_stopped == (0 < conditions.count("stopped") < size / 2), conditions
 
 
+def test_only_the_leader_vouches_for_a_voter_that_has_not_answered():
+    """The connections to frozen nodes stay open."""
+    follower = status(2, leader=1, peers=FOLLOWERS)
+    assert (
+        describe_margins({1: REFUSED, 2: follower, 3: status(3, last_index=1, commit_index=1)})[0]
+        == MARGINS[0]
+    )
+    assert describe_margins({1: REFUSED, 2: follower, 3: REFUSED})[0].startswith("no majority is known")
+
+
 def test_two_voters_are_a_problem_while_a_third_node_is_listed():
     leader = status(1, "leader", peers=(PeerStatus(id=2, address="a:1", linked=True),), removed=(3,))
     found = {1: leader, 2: status(2)}
