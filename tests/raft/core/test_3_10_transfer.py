@@ -623,12 +623,30 @@ def test_transfer_continues_when_the_busy_leader_has_appended_its_entry():
     assert (c.leaders(), c.payloads(2)) == ([2], [b"x"])
 
 
-def test_transfer_waits_for_half_of_its_time():
+def test_transfer_waits_for_half_an_election_timeout():
     c = waiting_cluster()
     c.advance(490)
     assert c.leaders() == [1]
     c.advance(20)
     assert (c.leaders(), refusals(c)) == ([2], [])
+
+
+@pytest.mark.parametrize(
+    ("waited_ms", "end"),
+    [(400, ev.BusyChanged(is_busy=False)), (400, ev.TransferRequested(("test", 2), 2)), (500, None)],
+    ids=["request ends", "caller may not wait", "wait expires"],
+)
+def test_transfer_has_its_usual_time_after_the_wait(waited_ms, end):
+    """The target receives nothing, and node 3 keeps the leader's quorum."""
+    c = waiting_cluster()
+    c.cut.add((1, 2))
+    c.advance(waited_ms)
+    if end is not None:
+        c.step(1, end)
+    c.advance(950)
+    assert refusals(c) == []
+    c.advance(100)
+    assert refusals(c) != []
 
 
 def test_transfer_does_not_wait_for_an_old_request():
