@@ -34,6 +34,8 @@ def test_dangling_link_is_refused_and_nothing_is_created(tmp_path, path):
     links = {"dangling": "volume", "chain": "dangling", "here": ".", "loop": "loop"}
     for name, target in links.items():
         (tmp_path / name).symlink_to(target)
-    with pytest.raises(ConfigurationError, match="mount its volume"):
+    with pytest.raises(
+        ConfigurationError, match="correct the symbolic links" if path == "loop" else "mount its volume"
+    ):
         run(Node(1, free_addresses(1), entry_type=str, data_dir=tmp_path / path).start())
     assert {each.name for each in tmp_path.iterdir()} == set(links)
