@@ -1,14 +1,18 @@
 """What a thread gets from `wait`, and that the advice works which it gets without `wait`."""
 
+import asyncio
 import inspect
 import re
+import signal
+import threading
 from contextlib import contextmanager
 
 import pytest
 
 from support.ports import free_addresses
+from support.waiting import HANG_S
 from tests.machinery.nodes import QUICK
-from totora import Client, ConfigurationError, Node, NodeStopped
+from totora import Client, ConfigurationError, Node, NodeStopped, OutcomeUnknown
 
 pytestmark = pytest.mark.parametrize("kind", ["node", "client"])
 
@@ -70,3 +74,23 @@ def test_advice_for_each_method_names_the_wait_that_exists(kind):
 def is_required(parameter):
     is_named = parameter.kind not in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)
     return is_named and parameter.default is parameter.empty
+
+
+def test_interrupted_wait_leaves_the_call_pending(kind):
+    """Without a quorum, the call stays pending until its timeout."""
+    nodes = free_addresses(3)
+    with (
+        Node(1, nodes, entry_type=str, settings=QUICK, data_dir=":memory:") as node,
+        Client({1: nodes[1]}, entry_type=str, settings=QUICK) as client,
+    ):
+        caller = node if kind == "node" else client
+        sent = caller.propose("a", timeout_s=HANG_S)
+        interrupt = threading.Timer(0.1, signal.pthread_kill, (threading.get_ident(), signal.SIGINT))
+        with pytest.raises(KeyboardInterrupt):  # noqa: PT012  # The interrupt may come before the wait.
+            interrupt.start()
+            caller.wait(sent)
+        interrupt.join()
+        caller.wait(asyncio.sleep, 0)
+        assert not sent.done()
+    with pytest.raises((NodeStopped, OutcomeUnknown)):
+        caller.wait(sent)

@@ -100,3 +100,17 @@ def test_task_that_ignores_the_end_fails_the_test(monkeypatch):
 def test_service_without_a_task_is_refused():
     with pytest.raises(ConfigurationError, match="has no leader_task"):
         Service(machine=Sum()).testing(leader_task=True).__enter__()
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_task_runs_even_in_an_empty_test(is_async):
+    def task(lead):
+        raise ValueError("bug")
+
+    async def async_task(lead):
+        task(lead)
+
+    service = Service(machine=Sum(), leader_task=async_task if is_async else task)
+    for _ in range(5):
+        with pytest.raises(ValueError, match="bug"), service.testing(leader_task=True):
+            pass

@@ -43,7 +43,9 @@ class Outage:
     def note_end(self) -> None:
         """Record the end of a request that was passed to the node. If the cluster is silent, it has timed out."""
         now = self._now_ns()
-        self._failed_ns = now if now >= max(self._pace.until_ns, self.reads_until_ns) else 0
+        # Half a timeout of silence suffices, because another caller of the node may have got the last answer.
+        silent_from_ns = max(self._pace.until_ns, self.reads_until_ns) - self._pace.timeout_ns // 2
+        self._failed_ns = now if now >= silent_from_ns else 0
 
     def admit_next(self) -> bool:
         """Remove the oldest request from the queue, and return whether it may be passed to the node."""
