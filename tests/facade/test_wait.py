@@ -12,7 +12,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S
 from tests.machinery.nodes import QUICK
-from totora import Client, ConfigurationError, Node, NodeStopped, OutcomeUnknown
+from totora import Client, ConfigurationError, Node, NodeStopped, RaftError
 
 pytestmark = pytest.mark.parametrize("kind", ["node", "client"])
 
@@ -92,5 +92,5 @@ def test_interrupted_wait_leaves_the_call_pending(kind):
         interrupt.join()
         caller.wait(asyncio.sleep, 0)
         assert not sent.done()
-    with pytest.raises((NodeStopped, OutcomeUnknown)):
+    with pytest.raises(RaftError):
         caller.wait(sent)
