@@ -250,7 +250,7 @@ def test_missing_chunk_is_requested_again() -> None:
     Only the first loss leads to new requests, which are for smaller chunks.
     """
     settings = Settings(transport="udp")
-    node = Node(settings, data_dir=":memory:")
+    node = Node(settings)
     node.transfers.fetch(2, FILE)
     assert {call.size_bytes for _, call in node.handler.calls()} == {32 << 10}
     assert node.transfers.deadline() == settings.retransmit_ns
@@ -311,7 +311,7 @@ def test_transfer_aborts_if_source_file_is_gone() -> None:
 
 def test_chunks_are_rate_limited() -> None:
     """The pieces are sent in the order of the requests, the first one immediately."""
-    node = Node(Settings(snapshot_rate_bytes=10 * CHUNK_BYTES), data_dir=":memory:")
+    node = Node(Settings(snapshot_rate_bytes=10 * CHUNK_BYTES))
     calls = [RequestChunk(n, FILE, n * CHUNK_BYTES, CHUNK_BYTES) for n in range(4)]
     for peer, call in zip((2, 3, 2, 3), calls, strict=True):
         node.transfers.asked(peer, call)
