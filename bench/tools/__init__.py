@@ -1,1 +1,1 @@
-"""Profiles, checks of targets, and other benchmarks whose figures no page publishes."""
+"""Checks of targets, and other benchmarks whose figures no page publishes."""
