@@ -5,8 +5,8 @@ commands, each with its number, and one digest of the stored types.
 
 Earlier releases ignore the stored schemas (the `Catalog`) in `IDENTITY`, a backup or a snapshot, and do not join a log
 that has them. 0.2.0 compares the first encoding of each command, which is stored beside the catalog. 0.1.0 compares a
-hash of msgspec's JSON schema. So a data directory keeps that hash permanently, and a new node adopts the hash of its
-first peer with that release. If Python computes another one, the directory opens if all its data can be decoded.
+hash of msgspec's JSON schema. So a data directory keeps that hash permanently. If Python computes another one, the
+directory opens if all its data can be decoded.
 """
 
 from __future__ import annotations
