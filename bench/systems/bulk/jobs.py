@@ -46,7 +46,7 @@ class Order(Base):
     lines: Mapped[list[Line]] = relationship()
 
 
-class Item(models.Model):
+class Item(models.Model):  # type: ignore[misc]
     name = models.CharField(max_length=50)
     price = models.FloatField()
     stock = models.IntegerField()
@@ -82,7 +82,7 @@ class Jobs:
     def count_rows(self) -> int:
         with Session(self._engine) as session:
             counts = [session.scalar(select(func.count(each.id))) or 0 for each in (Part, Line, Order)]
-        return sum(counts) + Item.objects.count()
+        return sum(counts) + int(Item.objects.count())
 
     def run_add_all(self, size: int) -> int:
         with Session(self._engine) as session, session.begin():
