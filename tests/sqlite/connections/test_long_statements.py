@@ -28,7 +28,8 @@ class CountingPattern:
         self._texts.append(text)
 
 
-@pytest.mark.parametrize("count", [3_000, pytest.param(30_000, marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("count", [3_000, 30_000])
 @pytest.mark.parametrize(
     "template",
     [
