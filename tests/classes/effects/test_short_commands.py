@@ -15,7 +15,6 @@ from totora.classes.node.user_code.short_code import is_short
 from totora.classes.transactions.draft import Draft
 from totora.classes.transactions.running import CurrentCall
 from totora.machines import Objects
-from totora.rules import RULES
 from totora.sim import Cluster
 from totora.sim.env import call_threads
 from totora.state.supervision.naming import Naming
@@ -174,7 +173,7 @@ def test_error_from_outside_is_no_outcome(monkeypatch, owner, name, error):
     """The leader's state could lack a row that the effects have, and the next command would overwrite it."""
     objects = Objects([Stock()])
     call = objects.program.stored.commands["Stock.add"].message("pear")
-    recorder = Recorder(LeaderState(objects.program, RULES), roles_of(objects.program), lambda _: call)
+    recorder = Recorder(LeaderState(objects.program), roles_of(objects.program), lambda _: call)
 
     def record():
         with CurrentCall():

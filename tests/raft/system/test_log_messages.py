@@ -89,7 +89,7 @@ def test_basic_logging_shows_messages() -> None:
     words = [sys.executable, "-c", PROGRAM, str(free_addresses(1)[1][1])]
     printed = subprocess.run(words, capture_output=True, text=True, check=True).stderr
     assert (
-        "WARNING:totora:node 1 keeps its log in memory only: set data_dir (--data) to keep it on disk\n"
+        "WARNING:totora:node 1 keeps its log in memory only: give data_dir (--data) a directory to keep it on disk\n"
         in printed
     )
     assert re.search(r"^INFO:totora:node 1 became the leader in term \d$", printed, re.MULTILINE)
