@@ -47,6 +47,56 @@ def test_cluster_returns_to_its_rate(case, factor):
         assert ended["acknowledged"] + ended["Overloaded"] >= 0.9 * ended.total(), ended
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("place", "factor", "period_s"), [("client", 2, 3), ("leader", 3, 2), ("follower", 2, 2)]
+)
+def test_cluster_serves_an_overload_that_comes_in_waves(place, factor, period_s):
+    """The calls of a wave begin in one iteration of the event loop, so they form one group."""
+
+    async def scenario(trial):
+        settled_s = trial.now_s + 40
+        for _ in range(60 // period_s):
+            for _ in range(4 * factor * period_s):
+                trial.call()
+            await trial.world.sleep(period_s)
+        return settled_s
+
+    trial = Trial(Case("stored", place, command_ms=250))
+    settled_s = trial.run(scenario)
+    ended = Counter(call.outcome for call in trial.calls.values() if 0 < call.ended_s - settled_s <= 20)
+    assert ended["acknowledged"] >= 0.7 * 20 * 4, ended
+
+
+async def time_out_once(trial, timeout_s):
+    """Let a few calls time out right after an answer, behind two slow commands."""
+    tasks = []
+    for cost_ms in 560 * timeout_s, 560 * timeout_s, *[1] * 6:
+        tasks.append(trial.call(timeout_s, cost_ms))
+        await trial.world.sleep(0.02)
+    assert await outcomes_of(tasks) == {"acknowledged": 1, "OutcomeUnknown": 7}
+
+
+async def bursts_after_one_timeout(trial):
+    await time_out_once(trial, 5)
+    await trial.world.sleep(1)
+    tasks = []
+    for _ in range(3):
+        for _ in range(45):
+            tasks.append(trial.call())
+            await trial.world.sleep(0.004)
+        await trial.world.sleep(7.8)
+    return tasks
+
+
+async def distant_calls_after_one_timeout(trial):
+    await trial.offer(2, 5, timeout_s=2)
+    await trial.world.sleep(2)
+    await time_out_once(trial, 2)
+    await trial.world.sleep(1)
+    return await trial.offer(2, 30, timeout_s=2)
+
+
 async def burst_near_the_timeout(trial):
     return [trial.call() for _ in range(45)]
 
@@ -103,6 +153,9 @@ async def burst_right_after_a_healed_link(trial):
     [
         (burst_near_the_timeout, Case("stored")),
         slow(workers_near_the_timeout, Case("stored")),
+        slow(bursts_after_one_timeout, Case("stored")),
+        slow(bursts_after_one_timeout, Case("stored", "leader")),
+        slow(distant_calls_after_one_timeout, Case("stored", "follower", command_ms=1, trip_ms=400)),
         slow(calls_behind_one_slow_command, Case("stored")),
         slow(calls_behind_one_slow_command, Case("methods", "follower")),
         slow(proposals_beside_a_slow_apply, Case("stored", "leader")),

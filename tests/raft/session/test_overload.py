@@ -22,6 +22,7 @@ class Sender:
         self.limit = OverloadLimit(lambda: self.now, has_calls=False)
         self.proposals = Proposals(random.Random(1), count(1).__next__, 1 << 20, limit=self.limit)
         self.answers = deque()
+        self.was_limited = False
 
     def run(self, seconds, delay_s):
         """Return the outcomes of the calls that have ended meanwhile."""
@@ -33,6 +34,7 @@ class Sender:
                 self.proposals.accepted(call.request_id, self.index, 1)
                 self.index += call.count
             self.proposals.expire(self.now, lambda: "no answer")
+            self.was_limited |= self.limit.is_active(self.now)
             self.proposals.submit([b"a"], None, self.now + TIMEOUT_NS, self._ended)
             for call in self.proposals.outgoing(self.now, 0):
                 self.answers.append((self.now + round(delay_s * SECOND_NS), call))
@@ -46,7 +48,7 @@ def test_outage_sets_no_limit():
     sender = Sender()
     sender.run(2, 0.1)
     assert set(sender.run(20, 100)) == {"Appended", "OutcomeUnknown"}
-    assert not sender.limit.is_active(sender.now)
+    assert not sender.was_limited
 
 
 @pytest.mark.parametrize("delay_s", [0.1, 1, 2, 2.8, 3.2, 4])
@@ -55,7 +57,7 @@ def test_limit_ends_if_the_answers_only_come_from_far_away(delay_s):
     sender.run(6, 4)
     sender.run(1, 5.5)
     assert "OutcomeUnknown" in sender.run(6, delay_s)
-    assert sender.limit.is_active(sender.now)
-    sender.run(30, delay_s)
+    sender.run(5, delay_s)
+    assert sender.was_limited
     assert set(sender.run(20, delay_s)) == {"Appended"}
     assert not sender.limit.is_active(sender.now)
