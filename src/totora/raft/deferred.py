@@ -7,7 +7,7 @@
 from __future__ import annotations
 
 import inspect
-from functools import cache, partial
+from functools import cache, cached_property, partial
 from types import AsyncGeneratorType, CoroutineType, FunctionType, GeneratorType, MethodType
 from typing import Any, Final, TypeVar
 
@@ -118,7 +118,7 @@ def evaluated(name: str, result: Any) -> object:
 
 def require_uncached(name: str, function: Any, *, changes: bool) -> None:
     """Refuse a command or a query whose body a cache would skip, with ConfigurationError."""
-    if not _is_cached(inspect.unwrap(function, stop=_is_cached)):
+    if not is_cached(function):
         return
     if changes:
         raise ConfigurationError(f"{name} has a cache, so a second call would have no effect: remove it")
@@ -127,5 +127,21 @@ def require_uncached(name: str, function: Any, *, changes: bool) -> None:
     )
 
 
-def _is_cached(function: object) -> bool:
-    return hasattr(function, "cache_clear")  # The wrappers of functools and cachetools have this attribute.
+def is_cached(member: Any) -> bool:
+    """Whether a function, a method or a property remembers its results, or wraps one that does.
+
+    The function of a `staticmethod` does not count, because it cannot read the state.
+    """
+    for _ in range(_WRAPPERS_MAX):
+        # `isinstance` and `hasattr` would evaluate a lazy object, and a mock has every attribute.
+        kind: Any = type(member)
+        # The wrappers of functools and cachetools have `cache_clear`.
+        if issubclass(kind, cached_property) or inspect.getattr_static(member, "cache_clear", None):
+            return True
+        if kind is property:
+            member = member.fget
+        elif kind is MethodType:
+            member = member.__func__
+        elif (member := inspect.getattr_static(member, "__wrapped__", None)) is None:
+            break
+    return False
