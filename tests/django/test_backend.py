@@ -136,6 +136,25 @@ for name in settings.DATABASES["default"]["NAME"], connection.settings_dict["NAM
     run(program, default=ENGINE if name is None else ENGINE | {"NAME": name})
 
 
+def test_name_is_refused_while_the_former_file_exists(tmp_path):
+    program = f"""
+import pathlib
+from django.db.utils import ConnectionHandler
+file = pathlib.Path({str(tmp_path / "former.sqlite3")!r})
+def load(name):
+    ConnectionHandler(dict(default={ENGINE} | dict(NAME=name)))["default"]
+job = sqlite3.connect(file)
+load(file)  # The empty file that a job has created does not stop the site.
+job.execute("CREATE TABLE old (a)")
+for name in file, str(file), f"file:{{file}}?mode=rw":
+    with pytest.raises(django.core.exceptions.ImproperlyConfigured, match="Remove NAME"):
+        load(name)
+file.unlink()
+load(file)
+"""
+    run(program)
+
+
 @pytest.mark.parametrize(
     ("arguments", "command", "is_test"),
     [

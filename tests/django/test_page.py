@@ -58,7 +58,8 @@ def project(tmp_path):
 
 
 def change_engine(project, page, *, back=False):
-    old, new = (line[1:] for line in block(page, "diff", "ENGINE").splitlines()[:: -1 if back else 1])
+    lines = block(page, "diff", "ENGINE").splitlines(keepends=True)
+    old, new = ("".join(line[1:] for line in lines if line[0] == sign) for sign in ("+-" if back else "-+"))
     settings = project.folder / "shop/settings.py"
     text = settings.read_text().replace('"', "'")  # Django formats the file if it finds black.
     assert old in text
