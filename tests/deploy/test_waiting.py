@@ -121,6 +121,14 @@ def test_start_gives_the_version_of_the_file_to_each_host(desk, words):
     assert len(desk.times_of("--write")) == 3
 
 
+@pytest.mark.parametrize(("first", "same"), [("", 1), ("--file-version 3", 3)])
+def test_second_start_refuses_another_version_of_the_file(desk, first, same):
+    desk.run(f"./start.sh final.db {first}")
+    assert f"started with --file-version {same}" in desk.run("./start.sh final.db --file-version 2", code=1)
+    for words in "", f"--file-version {same}":
+        assert "keeps its data" in desk.run(f"./start.sh final.db {words}")
+
+
 def takes_snapshot(desk, command="./deploy.sh 2"):
     desk.run(command)
     return bool(desk.times_of("totora snapshot"))
