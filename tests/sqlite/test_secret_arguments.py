@@ -2,6 +2,7 @@
 
 import json
 import logging
+import shutil
 import subprocess
 import sys
 from functools import partial
@@ -205,3 +206,45 @@ def test_error_of_a_decoder_keeps_the_place_but_not_the_value(value):
     with pytest.raises(msgspec.ValidationError) as raised:
         msgspec.convert([value], hint)
     assert without_values(raised.value) == "Invalid enum value ... - at `$[0]`"
+
+
+@pytest.mark.slow
+def test_replacing_each_node_removes_what_only_old_entries_have(tmp_path):
+    """The changelog advises this for the arguments that earlier releases have logged. A literal stands in for them."""
+
+    def totora(*words):
+        ended = invoke(*map(str, words), f"--nodes={listed}", f"--timeout={HANG_S}")
+        assert ended.exit_code == 0, ended.output
+
+    def start(id, *options):
+        service = "totora.sqlite.default:service"
+        nodes.start(
+            id, [*TOTORA, "run", service, f"--nodes={listed}", f"--id={id}", f"--data={id}", *options]
+        )
+
+    def places():
+        files = (each for each in tmp_path.rglob("*") if each.is_file())
+        return {each.parent.name for each in files if SECRET.encode() in each.read_bytes()}
+
+    addresses = free_addresses(3)
+    listed = ",".join(f"{id}={host}:{port}" for id, (host, port) in addresses.items())
+    with Processes(tmp_path, partial(subprocess.Popen, cwd=tmp_path, env=environment())) as nodes:
+        for id in addresses:
+            start(id)
+        totora("sql", "--write", f"CREATE TABLE t (a); INSERT INTO t VALUES (length('{SECRET}'))")
+        totora("compare")
+        for id in addresses:
+            totora("snapshot", f"--id={id}")
+        assert places() == {"1", "2", "3"}
+        for id, (host, port) in addresses.items():
+            nodes.running[id].terminate()
+            nodes.running[id].wait(HANG_S)
+            # These are the steps of `replace.sh`.
+            totora("members", "remove", id)
+            for other in addresses.keys() - {id}:
+                totora("snapshot", f"--id={other}")
+            shutil.rmtree(tmp_path / str(id))
+            start(id, "--join")
+            totora("members", "add", id, f"{host}:{port}")
+        totora("backup", "--history", tmp_path / "new.backup")
+    assert places() == set()
