@@ -36,7 +36,7 @@ BUGS: Final = (
         "slow_sync_taken_for_a_pause",
         "A slow disk needs a longer pause before a mark, which would otherwise delay most writes.",
         "design/write-ahead-log.md",
-        [(LogMaintenance.end_write, "IDLE_WRITES *", "0 *")],
+        [(LogMaintenance.end_write, "_idle_ns(now_ns - self._write_began_ns)", "_idle_ns(0)")],
         tests=["test_marks_do_not_delay_writes_on_a_slow_disk"],
         unlikely="It only costs time.",
     ),

@@ -8,6 +8,9 @@ from totora.sim.env.clock import MS
 
 SYNCS_MS = pytest.mark.parametrize("sync_ms", [1, 400])
 
+MARKED_S = {1: 0.25, 400: 2.2}
+"""How long after a write its mark is synced, by the milliseconds of a sync."""
+
 
 def started(cluster, sync_ms):
     cluster.start().propose("first")
@@ -26,7 +29,7 @@ def test_damage_in_the_last_write_of_an_idle_log_is_reported(sync_ms):
     with Cluster(1, seed=1) as cluster:
         host = started(cluster, sync_ms)
         cluster.propose("payment")
-        cluster.advance(0.3 + 3 * sync_ms / 1000).kill(1)
+        cluster.advance(MARKED_S[sync_ms] + 0.05).kill(1)
         name = max(each for each in host.disk.list() if each.endswith(".log"))
         file = host.disk.open(name)
         offset = file.pread(file.size(), 0).index(b"payment")
@@ -45,7 +48,7 @@ def test_loss_of_power_around_a_mark_loses_nothing(sync_ms, fate):
             values.append(str(step))
             host.writer.delay_ns = (sync_ms * MS, sync_ms * MS)
             cluster.propose(values[-1])
-            cluster.advance((0.25 + 3 * sync_ms / 1000) * step / 10)
+            cluster.advance(MARKED_S[sync_ms] * step / 10)
             host.lose_power(fate)
             assert cluster.start(1).settle().values(1) == values
 
@@ -69,6 +72,37 @@ def test_marks_do_not_delay_writes_on_a_slow_disk(pause_s):
             cluster.propose("value")
             cluster.advance(pause_s)
         assert sync_count(host) == before + 10
+
+
+@pytest.mark.parametrize("sync_ms", [600, 900])
+def test_write_that_waits_for_a_mark_deposes_no_leader(sync_ms):
+    sync_s = sync_ms / 1000
+    with Cluster(3, seed=6) as cluster:
+        cluster.start().propose("first")
+        leader = cluster.advance(1).leader()
+        term, durations = cluster.status(leader).term, []
+        for id in cluster.ids:
+            cluster.host(id).writer.delay_ns = (sync_ms * MS, sync_ms * MS)
+        for step in range(22):
+            began = cluster.now
+            cluster.propose("value")
+            durations.append(cluster.now - began)
+            cluster.advance(step * sync_s / 2 + 0.15)
+        assert cluster.status(leader).term == term
+        assert 1.5 * sync_s < max(durations) < 2.1 * sync_s, "a write has waited for one mark"
+
+
+@pytest.mark.parametrize(("sync_ms", "pause_s"), [(1000, 2.3), (1000, 9), (2000, 4.3), (2000, 35)])
+def test_very_slow_disk_gets_marks_only_after_long_pauses(sync_ms, pause_s):
+    with Cluster(1, seed=7) as cluster:
+        host = started(cluster, sync_ms)
+        before = sync_count(host)
+        for _ in range(3):
+            cluster.propose("value")
+            cluster.advance(pause_s)
+        assert sync_count(host) == before + 3
+        cluster.advance(45)
+        assert sync_count(host) == before + 4
 
 
 def test_failed_mark_stops_the_node():
