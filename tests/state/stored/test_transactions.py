@@ -12,6 +12,7 @@ from msgspec import msgpack
 
 from tests.state.stored.ledgers import FullLedger, play
 from totora import CommandFailed, ConfigurationError, Node, Service
+from totora.raft.wire.results import Results, split_results
 from totora.rules import RULES
 from totora.sim import Cluster, check_stored_machine
 from totora.state.stored.data import Commands, Run, StoredData
@@ -128,6 +129,16 @@ def test_crash_before_any_keep_results_loses_no_result(kind, gains_savepoints, t
         except Crash:
             assert execute(Sharing() if gains_savepoints else kind(), directory) == RESULTS
     assert crash_at > len(NAMES)
+
+
+@pytest.mark.parametrize(("names", "expected"), [(["a"], [1]), (["a", "b"], [])])
+def test_release_0_17_reads_all_results_of_a_batch_or_none(names, expected, tmp_path):
+    """It decodes what is kept under the first index of a batch as `Results`, and takes no result for an unknown outcome."""
+    data = StoredData(machine := RollsBack())
+    data.open(tmp_path)
+    with closing(data):
+        data.execute(Run([Commands(1, names)], RULES))
+        assert results_of(split_results(msgpack.decode(machine.kept_results(1), type=Results))) == expected
 
 
 def test_failure_to_keep_the_result_of_a_successful_command_undoes_it(tmp_path):
