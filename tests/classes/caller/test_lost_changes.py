@@ -131,9 +131,8 @@ def test_unknown_field(load, kind, place):
     require_failure(load(RECORDS[kind], 'order.staus = "paid"', place=place)[0], "Order.staus")
 
 
-@pytest.mark.parametrize("members", ["", "    def __post_init__(self):\n        self.note = ''\n"])
-def test_command_that_loses_an_attribute_has_no_effect_in_production(load, members):
-    shop, _ = load(DATACLASS + members, 'order.note = "a"; del self.boxes[1]')
+def test_command_that_loses_an_attribute_has_no_effect_in_production(load):
+    shop, _ = load(DATACLASS, 'order.note = "a"; del self.boxes[1]')
 
     async def scenario():
         async with Node(1, free_addresses(1), objects=[shop], settings=QUICK, data_dir=":memory:"):
@@ -181,15 +180,21 @@ OUTSIDE_OF_FIELDS = {
 def test_attribute_of_the_class_or_of_post_init(load, case, member, mark, place):
     value, change = OUTSIDE_OF_FIELDS[case]
     shop, line = load(LINE + DATACLASS + member.format(value), change, mark=mark, place=place)
-    if mark == "command" and ("__post_init__" in member or case == "text"):
+    if mark == "command" and "__post_init__" not in member and case == "text":
         require_failure(shop, "Order.extra")
     else:
         require_report(shop, line, "Order.extra")
 
 
-@pytest.mark.parametrize("members", ["", "    def __post_init__(self):\n        self.note = ''\n"])
-def test_command_fails_in_a_unit_test_too(load, members):
-    shop, _ = load(DATACLASS + members, "order.note = 'a'")
+def test_unit_test_warns_of_an_attribute_of_post_init(load):
+    shop, _ = load(DATACLASS + "    def __post_init__(self):\n        self.note = ''\n", "order.note = 'a'")
+    shop.add.direct()
+    with pytest.warns(RuntimeWarning, match="Order.note"):
+        shop.change.direct()
+
+
+def test_command_fails_in_a_unit_test_too(load):
+    shop, _ = load(DATACLASS, "order.note = 'a'")
     shop.add.direct()
     with pytest.raises(InvalidRequest, match=r"Order\.note"):
         shop.change.direct()
@@ -230,10 +235,11 @@ def test_derived_value_of_another_record_is_not_reported(load, before):
 
 def test_record_that_is_assigned_to_its_own_key_is_checked(load):
     record = DATACLASS + "    def __post_init__(self):\n        self.note = ''\n"
-    require_failure(load(record, "order.note = 'a'; self.orders[1] = order")[0], "Order.note")
+    require_report(*load(record, "order.note = 'a'; self.orders[1] = order"), "Order.note")
 
 
-def test_derived_attribute_costs_one_more_decoding_of_its_row(load):
+def test_node_examines_a_derived_attribute_once(load):
+    """Afterwards, a command decodes no more records than with a private attribute."""
 
     async def records_built(name):
         hook = (
@@ -249,7 +255,7 @@ def test_derived_attribute_costs_one_more_decoding_of_its_row(load):
             assert not node.status().lost_changes
             return built[0] - before
 
-    assert run(records_built("last")) == run(records_built("_last")) + 1
+    assert run(records_built("last")) == run(records_built("_last"))
 
 
 @pytest.mark.parametrize("kind", ["dataclass", "slots", "frozen", "named tuple"])
