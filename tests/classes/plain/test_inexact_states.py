@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 from enum import StrEnum
 from functools import cached_property
+from threading import Lock
 from typing import Any
 
 import msgspec
@@ -154,9 +155,11 @@ CHANGED = {
     "name": (datetime, lambda: datetime(2026, 1, 1, tzinfo=timezone(HOUR, "CET"))),
     "name of a time": (time, lambda: time(9, tzinfo=timezone(timedelta(0), "GMT"))),
     "fold in Any": (Any, lambda: datetime.combine(date(2026, 10, 25), time(2, 30, fold=1))),
+    "fold of an offset": (datetime, lambda: datetime(2026, 10, 25, fold=1, tzinfo=UTC)),
     "note": (Ticket, noted_ticket),
     "total": (Cart, lambda: cached_cart(2)),
 }
+HARMLESS = {"name", "name of a time", "fold of an offset", "total"}
 KEPT = [
     (time, time(9)),
     (time, time(9, tzinfo=timezone(HOUR))),
@@ -199,12 +202,41 @@ def details(value):
 
 
 @pytest.mark.parametrize("name", CHANGED)
-def test_snapshot_that_would_drop_a_detail_fails_unless_that_is_computed(name):
+def test_snapshot_that_would_drop_a_detail_fails_unless_that_is_no_data(name):
     with Service(1) as service:
         service.deploy(keeper(CHANGED[name][0], name)).ask(1, "add")
-        with nullcontext() if name == "total" else pytest.raises(SnapshotFailed, match=name.split()[0]):
+        with nullcontext() if name in HARMLESS else pytest.raises(SnapshotFailed, match=name.split()[0]):
             service.call(lambda node: node.snapshot(), at=1)
-        assert bool(service.status(1).faults) == (name != "total")
+        assert bool(service.status(1).faults) == (name not in HARMLESS)
+
+
+@dataclass
+class PrivateLock:
+    def __post_init__(self):
+        self._lock = Lock()
+
+
+@dataclass
+class CachedLock:
+    @cached_property
+    def _lock(self):
+        return Lock()
+
+
+@pytest.mark.parametrize("kind", [PrivateLock, CachedLock])
+def test_private_attribute_of_a_record_fails_a_snapshot_unless_it_is_a_cached_property(kind):
+    class Keeper(Replicated):
+        values: list[kind]
+
+        @command
+        def add(self) -> None:
+            self.values.append(value := kind())
+            assert not value._lock.locked()
+
+    with Service(1) as service:
+        service.deploy(Keeper).ask(1, "add")
+        with nullcontext() if kind is CachedLock else pytest.raises(SnapshotFailed, match="_lock"):
+            service.call(lambda node: node.snapshot(), at=1)
 
 
 @pytest.mark.parametrize("wait_s", [0, 8])
