@@ -77,7 +77,9 @@ class Jobs:
         Base.metadata.create_all(self._engine)
         with connection.schema_editor() as editor:
             editor.create_model(Item)
-        return self.run_bulk_create(size)
+        added = self.run_bulk_create(size)
+        connection.cursor().execute("ANALYZE")
+        return added
 
     def count_rows(self) -> int:
         with Session(self._engine) as session:
@@ -111,7 +113,7 @@ class Jobs:
         return 0
 
     def run_in(self, size: int) -> int:
-        # As in a real program, the length of the list varies, so no cache has its statement. Keys begin with 1.
+        # As in a real program, the length of the list varies, and with it the statement. Keys begin with 1.
         keys = range(-(next(self._numbers) % 20), size + 1)
         _require(len(Item.objects.filter(id__in=keys).values_list("id")), size)
         return 0

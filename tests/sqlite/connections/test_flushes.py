@@ -7,6 +7,7 @@ import pytest
 from sqlalchemy import (
     Column,
     Computed,
+    Float,
     ForeignKey,
     Integer,
     LargeBinary,
@@ -58,6 +59,12 @@ Chained = model("chained", former=Column(Integer, default=func.last_insert_rowid
 Linked = model("linked", former=Column(Integer, server_default=text("(last_insert_rowid())")))
 Defaulted = model("defaulted", answer=made_by_server(), upper=Column(Text, default=func.upper("a")))
 Drawn = model("drawn", token=Column(Integer, server_default=text("(random())"), unique=True))
+Priced = type(
+    "priced",
+    (Base,),
+    {"__tablename__": "priced", "price": Column(Float), "id": Column(Integer, primary_key=True)},
+)
+Audit = model("audit", changes=Column(Text))
 Empty = model("empty", text=None)
 Unique = model("single", text=Column(Text, unique=True))
 Replacing = model("replacing", text=Column(Text, unique=True, sqlite_on_conflict_unique="REPLACE"))
@@ -98,6 +105,14 @@ def returning(statement, rows):
     return lambda session: session.execute(statement, rows).all()
 
 
+def catching(statement):
+    def case(session):
+        with pytest.raises(exc.IntegrityError):
+            session.execute(statement, TEXTS)
+
+    return case
+
+
 def in_order(statement, column):
     return statement.returning(column, sort_by_parameter_order=True)
 
@@ -121,6 +136,8 @@ JOINED = {
     "AUTOINCREMENT": adding(
         numbered(Counted), 50, "INSERT INTO counted VALUES (900, '')", "DELETE FROM counted"
     ),
+    "a float in the first column": adding(lambda n: Priced(price=n / 2), 30),
+    "a column named changes": adding(lambda n: Audit(changes=str(n)), 30),
     "negative keys": adding(numbered(Plain), 30, "INSERT INTO plain VALUES (-10, '')"),
     "keys up to the largest": adding(
         numbered(Plain), 30, f"INSERT INTO plain VALUES ({LARGEST_ROWID - 31}, '')"
@@ -146,9 +163,6 @@ JOINED = {
     "a trigger that keeps the newest rows": adding(
         numbered(Plain), 30, trigger("AFTER INSERT ON plain", "DELETE FROM plain WHERE id < new.id - 2")
     ),
-    "RETURNING in order": returning(in_order(insert(Plain), Plain.text), TEXTS),
-    "RETURNING of a subclass": returning(in_order(insert(Cook), Cook.id), TEXTS),
-    "ignored rows": returning(in_order(insert(Unique).prefix_with("OR IGNORE"), Unique.text), TEXTS),
 }
 """The cases that must need far fewer statements than with a file."""
 
@@ -172,6 +186,12 @@ OTHERS = {
         in_order(upsert(Unique).on_conflict_do_update(["text"], set_={"text": text("text")}), Unique.id),
         TEXTS,
     ),
+    "RETURNING in order": returning(in_order(insert(Plain), Plain.text), TEXTS),
+    "RETURNING of a subclass": returning(in_order(insert(Cook), Cook.id), TEXTS),
+    "ignored rows": returning(in_order(insert(Unique).prefix_with("OR IGNORE"), Unique.text), TEXTS),
+    "a caught error": catching(in_order(insert(Unique.__table__), Unique.__table__.c.id)),
+    "a caught error of the ORM": catching(in_order(insert(Unique), Unique.id)),
+    "a caught error with objects": catching(in_order(insert(Unique), Unique)),
     "RETURNING in any order": returning(insert(Plain).returning(Plain.text), TEXTS),
 }
 CASES = JOINED | OTHERS

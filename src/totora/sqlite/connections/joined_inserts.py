@@ -34,7 +34,7 @@ They are far below those of a message, because the rows that it returns may have
 _VALUE_LENGTH: Final = 64
 """What each value counts besides its own length. That also keeps an INSERT within the limit for parameters."""
 
-_SEES_EARLIER_ROWS: Final = frozenset(("select", "last_insert_rowid", "changes", "total_changes"))
+_SEES_EARLIER_ROWS: Final = frozenset(("select", "last_insert_rowid"))
 """The words of expressions whose value would differ, because SQLite computes all rows before it adds the first."""
 
 
@@ -66,14 +66,16 @@ def may_sort_keys(dialect: Any, *arguments: Any, **options: Any) -> bool:
 
 def fitting_count(rows: Sequence[Any]) -> int:
     """Return how many of these rows of parameters one INSERT may have, even if it gets the longest ones."""
-    lengths = (_VALUE_LENGTH * len(row) + sum(map(length_hint, row)) for row in rows)
+    values = (row.values() if isinstance(row, dict) else row for row in rows)
+    lengths = (_VALUE_LENGTH * len(each) + sum(map(length_hint, each)) for each in values)
     return max(1, sum(total <= LENGTH_MAX for total in accumulate(nlargest(ROWS_MAX, lengths))))
 
 
 def require_rising_keys(statement: str, rows: Sequence[Any]) -> None:
     """Raise NotSupportedError if sorting these returned rows would give an object the key of another."""
     keys = [row[-1] for row in rows]
-    if len(keys) > 1 and not (all(type(key) is int for key in keys) and keys == sorted(keys)):
+    # SQLite 3.40 returns the keys as floats if the first column of the table has that type.
+    if len(keys) > 1 and not (all(type(key) in (int, float) for key in keys) and keys == sorted(keys)):
         error = sqlite3.NotSupportedError(
             "the keys of the new rows do not rise, because a trigger has deleted some of these rows, or the key is no "
             f"INTEGER PRIMARY KEY: roll back, and give `create_engine` the option {PAGE_SIZE}=1"
