@@ -41,6 +41,8 @@ class Plain:
 class Endless(Plain):
     """A state machine whose snapshot never ends."""
 
+    snapshot_is_copy = True
+
     def snapshot(self) -> Iterator[bytes]:
         return repeat(b"x")
 
