@@ -48,6 +48,22 @@ compare_all(Django, range({sized(small=5, large=12)}))
 """)
 
 
+def test_select_for_update_needs_a_transaction():
+    program = """
+    from django.db.transaction import TransactionManagementError
+
+    create("a")
+    for options in {}, {"nowait": True}, {"skip_locked": True}, {"of": ["self"]}, {"no_key": True}:
+        with atomic():
+            assert Group.objects.select_for_update(**options).get().name == "a"
+        with suppress(TransactionManagementError):
+            Group.objects.select_for_update(**options).get()
+            raise AssertionError("it has locked nothing")
+    assert Group.objects.update_or_create(name="b")[1]
+"""
+    run(GROUPS + program)
+
+
 def test_outer_block_raises_a_caught_loss_unless_it_is_to_roll_back():
     program = """
     def in_savepoint():
