@@ -1,13 +1,15 @@
 """A command or query cannot keep state on `self`, but can use constants, and what other threads change."""
 
+import asyncio
 import copy
+import heapq
 import itertools
 import json
 import logging
 import pickle
 import threading
-from collections import Counter, OrderedDict, UserDict, defaultdict, deque
-from contextlib import suppress
+from collections import ChainMap, Counter, OrderedDict, UserDict, defaultdict, deque
+from contextlib import closing
 from functools import cache, cached_property, lru_cache, wraps
 from unittest import mock
 from weakref import WeakValueDictionary
@@ -15,7 +17,6 @@ from weakref import WeakValueDictionary
 import pytest
 
 from totora import ConfigurationError, Node, Service, SqlDatabase, SqliteMachine, command, query
-from totora.sqlite.methods.attributes import ITEMS_MAX
 
 REFUSAL = r"cannot change self\.\w+, .* keep the data in a table"
 
@@ -55,29 +56,61 @@ COLLECTIONS = [
     defaultdict(int, {1: 2, 3: 4}),
     deque([3, 1, 2], 5),
 ]
-ARGUMENTS = [(), (1,), (2,), (9,), (0, 9), (9, 9), ([1],), ({1},), ({9},), ({1: 7},), ({9: 9},)]
-NOT_FOR_PROGRAMS = {"__init__", "__class__", "__missing__", "__setattr__", "__delattr__"}
 
 
-@pytest.mark.parametrize("original", COLLECTIONS, ids=lambda each: type(each).__name__)
-def test_each_method_of_a_collection_is_refused_or_changes_nothing(original):
-    """Python's own collection shows which calls are changes."""
+class Recent(OrderedDict):
+    def __init__(self, size):
+        super().__init__()
+        self.size = size
 
-    def use(self):
-        for name, arguments in itertools.product(set(dir(original)) - NOT_FOR_PROGRAMS, ARGUMENTS):
-            plain = copy.copy(original)
-            with suppress(Exception):
-                getattr(plain, name)(*arguments)
-                if repr(plain) != repr(original) and name != "__getitem__":
-                    changes.append(name)
-                    with pytest.raises(ConfigurationError, match=REFUSAL):
-                        getattr(self.kept, name)(*arguments)
 
-    changes = []
-    notes = notes_with(copy.copy(original), use)
-    notes.read.direct()
-    assert "clear" in changes
-    assert notes.kept == original
+class Taxes(dict):
+    def __missing__(self, key):
+        return 19
+
+
+BLANK = [
+    {},
+    [],
+    set(),
+    Counter(),
+    OrderedDict(),
+    defaultdict(int),
+    deque(maxlen=5),
+    UserDict(),
+    Taxes(),
+    {1: 0},
+    [None],
+]
+ARGUMENTS = [(), (1,), (0, 9), (9, 9), ([1],), ({1},), ({1: 7},)]
+NOT_FOR_PROGRAMS = {"__class__", "__setattr__", "__delattr__", "__sizeof__", "__getitem__", "__missing__"}
+
+
+@pytest.mark.parametrize("original", BLANK, ids=repr)
+def test_each_method_of_a_blank_collection_is_refused_or_works_as_usual(original):
+    """Python's own collection shows which calls are changes, and what the others return."""
+
+    def outcome(collection, name, arguments):
+        try:
+            result = getattr(collection, name)(*arguments)
+        except Exception as error:
+            return type(error)
+        return result if isinstance(result, int | str) else type(result)
+
+    notes = notes_with(copy.deepcopy(original), None)
+    refused = 0
+    for name, arguments in itertools.product(set(dir(original)) - NOT_FOR_PROGRAMS, ARGUMENTS):
+        plain, found = copy.deepcopy(original), []
+        expected = outcome(plain, name, arguments)
+        type(notes).use = lambda self: found.append(outcome(self.kept, name, arguments))  # noqa: B023
+        try:
+            notes.read.direct()
+            assert plain == original, name
+        except ConfigurationError:
+            refused += 1
+            assert plain != original, name
+        assert (found, notes.kept) == ([expected], original), name
+    assert refused
 
 
 CHANGES = {
@@ -87,8 +120,12 @@ CHANGES = {
     "deletion": (0, lambda self: delattr(self, "kept")),
     "vars": (0, lambda self: vars(self).update(kept=1)),
     "first item": ({}, lambda self: self.kept.setdefault("a", 1)),
-    "largest dict": (dict.fromkeys(range(ITEMS_MAX)), lambda self: self.kept.update({1: 1})),
-    "nested": ({"users": {}}, lambda self: self.kept["users"].update(a=1)),
+    "counter": ({"hits": 0}, lambda self: self.kept.update(hits=1)),
+    "heap": ([], lambda self: heapq.heappush(self.kept, 1)),
+    "subclass": (Taxes(), lambda self: self.kept.update(a=1)),
+    "list of dicts": ([{}, {}], lambda self: self.kept[1].update(a=1)),
+    "before an error": ({}, lambda self: self.kept.setdefault("a", 1) / 0),
+    "nested": ({"users": {}}, lambda self: self.kept.get("users").update(a=1)),
     "default value": (defaultdict(list), lambda self: self.kept["a"].append(1)),
     "other mapping": (UserDict(), lambda self: self.kept.update(a=1)),
     "weak mapping": (WeakValueDictionary(), lambda self: self.kept.update(a=Notes)),
@@ -133,6 +170,60 @@ def test_constant_can_be_read_and_its_copies_changed(original):
     assert notes_with(original, use).read.direct() == len(original) > 0
 
 
+def test_subclass_with_a_constructor_keeps_its_settings_and_is_guarded():
+    notes = notes_with(Recent(5), lambda self: self.kept.size)
+    assert notes.read.direct() == 5
+    with pytest.raises(ConfigurationError, match=REFUSAL):
+        notes_with(Recent(5), lambda self: self.kept.update(a=1)).read.direct()
+
+
+@pytest.mark.parametrize("original", [*COLLECTIONS, ChainMap(), {"admins": [], "limit": 5}], ids=repr)
+def test_call_gets_the_original_of_any_other_collection(original):
+    assert notes_with(original, lambda self: self.kept is original).read.direct()
+
+
+def test_testing_warns_of_a_change_of_any_other_collection():
+    notes = notes_with({"limit": 5}, lambda self: self.kept.update(limit=self.kept["limit"] + 1))
+    with Service(machine=notes).testing():
+        for call in notes.add, notes.read:
+            with pytest.warns(Warning, match=r"self\.kept has changed during Notes\."):
+                call.wait()
+
+
+def test_property_may_return_a_new_list_and_write_to_a_table():
+    class Texts(Notes):
+        @property
+        def texts(self):
+            return [text for (text,) in self.db.execute("SELECT text FROM notes WHERE text != 'a'")]
+
+        @texts.setter
+        def texts(self, texts):
+            self.db.executemany("INSERT INTO notes VALUES (?)", zip(texts))
+
+        def use(self):
+            self.texts += ["b"]
+            return self.texts
+
+    assert Texts().add.direct() == ["b"]
+
+
+def test_coroutine_in_another_thread_may_assign():
+    async def renew(self):
+        self.kept = "new"
+
+    def use(self):
+        future = asyncio.run_coroutine_threadsafe(renew(self), loop)
+        thread = threading.Thread(
+            target=lambda: loop.run_until_complete(asyncio.wrap_future(future, loop=loop))
+        )
+        thread.start()
+        thread.join()
+        return future.result() or self.kept
+
+    with closing(asyncio.new_event_loop()) as loop:
+        assert notes_with(None, use).read.direct() == "new"
+
+
 def test_constants_can_be_parameters_and_results():
     def use(self):
         self.db.execute("SELECT :a", self.kept["named"])
@@ -151,6 +242,11 @@ def test_constants_can_be_parameters_and_results():
             assert call.wait() == [{"a": 1}, [1], 0, '{"a": 1}']
 
 
+def test_reading_a_defaultdict_is_no_change():
+    notes = notes_with(defaultdict(lambda: defaultdict(lambda: 19)), lambda self: self.kept["a"]["b"])
+    assert notes.read.direct() == 19
+
+
 def test_loggers_mocks_counters_and_other_threads_work():
     shared = {}
 
@@ -158,6 +254,7 @@ def test_loggers_mocks_counters_and_other_threads_work():
         logger, mailer, counter = self.kept
         logger.debug("sending")
         mailer.send(next(counter))
+        assert not self.settings
         thread = threading.Thread(target=renew, args=[self])
         thread.start()
         thread.join()
@@ -195,9 +292,10 @@ def test_class_with_a_cached_method_is_refused(decorate):
     type("Shop", (mixin, Notes), {"price": staticmethod(cache(abs)), "mailer": mock.Mock()})
 
 
-def test_method_that_a_constructor_caches_is_refused():
+@pytest.mark.parametrize("is_closure", [False, True])
+def test_method_that_a_constructor_caches_is_refused(is_closure):
     notes = Notes()
-    notes.use = cache(notes.use)
+    notes.use = cache((lambda: notes.db) if is_closure else notes.use)
     with pytest.raises(ConfigurationError, match=r"Notes\.use is cached"), Service(machine=notes).testing():
         pass
 

@@ -63,8 +63,8 @@ LAYOUTS = {
         ["Users.migrations[2]"],
     ),
     "forgotten earlier version": ((Users,), {"migrations": {3: "DROP TABLE users"}}, ["Users.migrations[2]"]),
-    "own tables beside a mixin": (
-        (Users, SqlDatabase),
+    "own tables beside two bases": (
+        (Users, Invoices),
         {"tables": "CREATE TABLE people (name)"},
         ["Users.tables"],
     ),
@@ -76,6 +76,11 @@ LAYOUTS = {
         [],
     ),
     "replaced": ((Users,), {"tables": "CREATE TABLE people (name)", "migrations": {}}, []),
+    "replaced beside a mixin": (
+        (type("Plain", (), {}), Users),
+        {"tables": "CREATE TABLE people (name)", "migrations": {}},
+        [],
+    ),
     "mixin without scripts": ((Users, type("Plain", (), {"tables": ("a",), "migrations": None})), {}, []),
 }
 
