@@ -23,6 +23,8 @@ from totora import (
 )
 from totora.etcd import Etcd
 from totora.objects import Counter
+from totora.raft.system.host_certificates import HostCheck
+from totora.raft.system.tls import adjusted_pair
 
 pytestmark = pytest.mark.slow
 
@@ -203,4 +205,36 @@ def test_guests_wait_until_the_node_knows_the_authority_of_etcds_clients(authori
                 await client.index_range(1, 2, timeout_s=HANG_S)
 
     nodes = free_addresses(1)
+    run(scenario())
+
+
+@pytest.mark.parametrize(
+    ("name", "allowed", "is_shared", "is_admitted"),
+    [
+        ("guest", (), True, False),
+        (None, (), True, False),
+        ("guest", (), False, True),
+        ("root", (), True, True),
+        ("127.0.0.1", (), True, True),
+        ("peer", ("own", "peer"), True, True),
+    ],
+)
+def test_certificate_for_a_host_does_not_make_a_guest_a_member(
+    authority, tmp_path, name, allowed, is_shared, is_admitted
+):
+    def contexts(name):
+        issued = authority.ca.issue_cert("127.0.0.1", common_name=name)
+        issued.private_key_and_cert_chain_pem.write_to_path(path := tmp_path / f"{name}.pem")
+        return adjusted_pair((path, path), (path, path), authority.file, HostCheck(allowed).apply_to)
+
+    async def scenario():
+        nodes = free_addresses(1)
+        port = tls_server_context(*authority.files("127.0.0.1"), authority.file if is_shared else None)
+        async with (
+            Node(1, nodes, objects=[kv := Etcd(), Counter()], tls=contexts("own"), data_dir=":memory:"),
+            kv.listen("127.0.0.1:0", tls=port),
+        ):
+            await enable_users(kv)
+            assert await is_served(nodes, contexts(name)[1], "query") == is_admitted
+
     run(scenario())
