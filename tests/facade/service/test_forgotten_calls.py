@@ -30,17 +30,21 @@ from totora import (
     Client,
     ConfigurationError,
     Node,
+    QueryFailed,
     RaftError,
+    Replicated,
     Service,
     Settings,
     Transactional,
     command,
     query,
 )
-from totora.objects import Once, Queue
+from totora.objects import Dict, Once, Queue
 from totora.raft.api.lines import Line
 from totora.raft.api.members import Members
+from totora.sim import Cluster
 from totora.sim.workloads.key_value import Command, KeyValue, Put
+from totora.sqlite import SqliteMachine
 
 
 async def job(run): ...
@@ -493,7 +497,7 @@ def test_iterators_of_a_node_are_refused_as_conditions(node_and_client):
             bool(iterator)
 
 
-def test_call_as_a_condition_keeps_the_effect_of_a_command():
+def test_call_as_a_condition_keeps_the_effect_of_a_command(caplog):
     class Asking:
         def apply(self, _: str) -> tuple[bool, bool]:
             return bool(calls[0]), calls[0] == 1
@@ -507,6 +511,84 @@ def test_call_as_a_condition_keeps_the_effect_of_a_command():
             await calls[0]
 
     calls = []
+    with pytest.warns(RuntimeWarning, match="neither true nor false|compared with a value"):
+        run(scenario())
+    assert [each.fields["file"] for each in caplog.records if each.event == "unsafe_command"] == [__file__]
+
+
+def asking(base, admins):
+    """Return an object that uses an iterator as a condition."""
+
+    class Vault(base):
+        if base is SqliteMachine:
+            tables = "CREATE TABLE a (b)"
+
+        @command
+        def unlock(self) -> bool:
+            return bool(admins.items())
+
+        @query
+        def is_open(self) -> bool:
+            return bool(admins.items())
+
+    return Vault()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("base", [Transactional, SqliteMachine])
+def test_condition_raises_where_only_one_node_executes(base):
+    vault = asking(base, admins := Dict(bool))
+    with (Service(machine=vault) if base is SqliteMachine else Service(vault, admins)).testing():
+        # Later calls may run in another thread than the first ones.
+        for method in [vault.unlock, vault.is_open] * 5:
+            with pytest.raises(TypeError, match="neither true nor false"):
+                method.wait()
+
+
+@pytest.mark.slow
+def test_condition_in_a_command_of_every_node_fails_a_test():
+    def slip():
+        vault = asking(Replicated, admins := Dict(bool))
+        with Service(vault, admins).testing():
+            assert vault.unlock.wait() is True
+            with pytest.raises(TypeError, match="neither true nor false"):
+                vault.is_open.wait()
+
+    with pytest.raises(RuntimeWarning, match=r"test_forgotten_calls.py:\d+: an iterator is neither"):
+        slip()
+
+
+def test_simulator_reports_a_condition_in_a_machine():
+    class Asking:
+        def apply(self, _: str) -> bool:
+            return bool(items)
+
+        def query(self, _: None) -> bool:
+            return bool(items)
+
+    items = Dict(bool).items()
+
+    def script():
+        with Cluster(machine=Asking) as cluster:
+            assert cluster.start().apply("a") is True
+            with pytest.raises(QueryFailed, match="neither true nor false"):
+                cluster.query(None)
+
+    with pytest.warns(RuntimeWarning, match="neither true nor false"):
+        script()
+
+
+def test_run_and_a_predicate_of_asyncio_are_refused_as_conditions():
+    async def scenario():
+        async with Node(1, free_addresses(1), objects=[admins := Dict(bool)], data_dir=":memory:"):
+            for call in admins.get.run("eve"), admins.get("eve"):
+                with pytest.raises(TypeError, match="await"):
+                    bool(call)
+                async with (condition := asyncio.Condition()):
+                    with pytest.raises(TypeError, match="await"):
+                        await condition.wait_for(lambda call=call: call)
+                assert await call is None
+
     run(scenario())
 
 

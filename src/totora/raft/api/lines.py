@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 import warnings
+from types import FrameType
 from typing import Final, NamedTuple
 
 _CALLS_MACHINES: Final = (
@@ -21,6 +22,16 @@ _CALLS_CALLBACKS: Final = (
     "totora.facade.delayed",
 )
 """The modules that pass a result on to the user's callbacks, while the applier is still on the stack."""
+
+_RUNS_ONCE: Final = (
+    "totora.state.apply.query_runner.",
+    "totora.state.apply.threaded_queries.",
+    "totora.state.stored.data.run_query",
+    "totora.classes.node.apply.queries.",
+    "totora.classes.effects.recorder.",
+    "totora.sqlite.methods.declared.executing",
+)
+"""How the full names of the functions begin that call a query, or a command that only the leader executes."""
 
 
 class Line(NamedTuple):
@@ -43,17 +54,22 @@ def users_line() -> Line | None:
     return None
 
 
-def is_within_machine() -> bool:
+def is_within_machine(asker: FrameType | None = None, *, only_replayed: bool = False) -> bool:
     """Whether the caller's caller is code of a state machine that a node is running.
+
+    asker: the frame to ask about instead.
+    only_replayed: count only code that every node executes, and that a replay of the log executes again.
 
     This reads the stack, because a flag around each call of a machine would slow down all commands of all programs.
     """
     # A process that has not imported this module runs no state machine, so the stack need not be searched.
-    frame = sys._getframe(2) if "totora.state.apply" in sys.modules else None
+    frame = (asker or sys._getframe(2)) if "totora.state.apply" in sys.modules else None
     while frame is not None:
         module = str(frame.f_globals.get("__name__"))
         # The machine has already returned when a callback receives its result.
         if module.startswith(_CALLS_CALLBACKS):
+            return False
+        if only_replayed and f"{module}.{frame.f_code.co_name}".startswith(_RUNS_ONCE):
             return False
         if module.startswith(_CALLS_MACHINES):
             return True
