@@ -78,12 +78,13 @@ def test_testing_avoids_configured_cluster(configured):
         for each in shop, other:
             with pytest.raises(ConfigurationError, match=r"testing\(\) has ended"):
                 each.seats.take.wait("late")
-        with closing(Service(seats := Seats())):
+        with closing(Service(seats := Seats(), nodes=os.environ["TOTORA_NODES"])):
             assert seats.all.wait() == configured.taken == ["real"]
 
 
+@pytest.mark.parametrize("is_pool_older", [False, True])
 @pytest.mark.parametrize("created", ["before", "within", "after"])
-def test_thread_that_outlives_a_test_never_reaches_the_configured_cluster(configured, created):
+def test_thread_that_outlives_a_test_never_reaches_the_configured_cluster(configured, created, is_pool_older):
     def take_late(shop):
         assert has_ended.wait(HANG_S)
         with closing((shop := shop or Shop()).service):
@@ -91,11 +92,15 @@ def test_thread_that_outlives_a_test_never_reaches_the_configured_cluster(config
 
     has_ended, tested = threading.Event(), Shop()
     with ThreadPoolExecutor(1) as pool:
+        if is_pool_older:
+            pool.submit(int).result(HANG_S)
         with tested.service.testing():
             late = pool.submit(take_late, {"before": tested, "within": Shop(), "after": None}[created])
         has_ended.set()
         with pytest.raises(ConfigurationError, match="within the block"):
             late.result(HANG_S)
+        with closing(Service(seats := Seats(), nodes=os.environ["TOTORA_NODES"])):
+            assert pool.submit(seats.all.wait).result(HANG_S) == []
     assert configured.taken == []
 
 
