@@ -12,6 +12,7 @@ import subprocess
 import sys
 from collections import deque
 from collections.abc import Callable
+from dataclasses import make_dataclass
 from datetime import timedelta
 from decimal import Decimal
 from pathlib import Path
@@ -690,3 +691,42 @@ def test_public_names_are_listed_and_lazy() -> None:
     script = "import sys, totora.sim; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
     assert {"asyncio", "totora.sim.world", "pytest"}.isdisjoint(loaded.stdout.split())
+
+
+FIRST_FAULTS: dict[str, Callable[[Cluster], object]] = {
+    "kill": lambda cluster: cluster.kill(3),
+    "stop": lambda cluster: cluster.stop(3),
+    "lose_power": lambda cluster: cluster.lose_power(3),
+    "wipe": lambda cluster: cluster.wipe(3),
+    "pause": lambda cluster: cluster.pause(3),
+    "partition": lambda cluster: cluster.partition({3}),
+    "cut": lambda cluster: cluster.cut(1, 3).cut(2, 3),
+    "hold": lambda cluster: cluster.hold(1, 3).hold(2, 3),
+    "slow": lambda cluster: cluster.slow(1, 3, delay=100).slow(2, 3, delay=100),
+}
+
+
+@pytest.mark.parametrize("fault", FIRST_FAULTS)
+def test_majority_works_after_a_fault_directly_after_the_start(fault: str) -> None:
+    with Cluster(3) as cluster:
+        FIRST_FAULTS[fault](cluster.start())
+        assert cluster.propose("a", at=1).value == "a"
+
+
+def test_fault_takes_no_time_unless_all_nodes_of_a_new_cluster_run() -> None:
+    scripts: list[Callable[[Cluster], object]] = [
+        lambda cluster: cluster.start().leader(),
+        lambda cluster: cluster.start(1, 2),
+        lambda cluster: cluster.partition({3}).start(),
+    ]
+    for script in scripts:
+        with Cluster(3) as cluster:
+            script(cluster)
+            before = cluster.now
+            assert cluster.kill(1).now == before
+
+
+def test_caller_may_use_the_classes_of_an_earlier_release() -> None:
+    old, new = (make_dataclass("Book", [("title", str)]) for _ in range(2))
+    with Cluster(1, entry_type=new) as cluster:
+        assert cluster.start().propose(old("a")).value == new("a")

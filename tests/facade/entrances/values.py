@@ -153,7 +153,8 @@ VALUES = {
         Dim,
         [converted(Reset(), Dim), converted(Clear(), Dim), converted(Dim(Door.OPEN), Level, Door)],
     ),
-    "typed dictionary": (Items, [*kept({"items": [1]}), converted(Order([1]), dict)]),
+    "typed dictionary": (Items, [*kept({"items": [1]}), converted(Order([1]), Items)]),
+    "typed dictionary beside plain data": (tuple[Items, Any], [converted((Order([1]), 1), Items, Order)]),
     "plain data beside a record": (tuple[Add, Any], [converted((Remove([1]), Order([1])), Add, Remove)]),
     "scalars": (
         tuple[date, datetime, Decimal, Level, bytearray],
