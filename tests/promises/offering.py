@@ -2,13 +2,12 @@
 
 import asyncio
 import sqlite3
-from collections import Counter
 from contextlib import AsyncExitStack
 from typing import NamedTuple
 
 import msgspec
 
-from totora import Client, RaftError, Settings, SqliteMachine, command
+from totora import Client, Settings, SqliteMachine, command
 from totora.sim import World
 
 
@@ -77,18 +76,19 @@ MACHINES = {"log": lambda _: None, "memory": Memory, "stored": Stored, "methods"
 
 class Call(NamedTuple):
     outcome: str
-    began_s: float
     ended_s: float
 
 
 class Trial:
     """A cluster of three and its senders.
 
+    limited: the function of the manual through which `offer` makes its calls.
     calls: the calls that have ended, by their numbers.
     executed: the numbers of the commands that have run, in that order.
     """
 
-    def __init__(self, case):
+    def __init__(self, case, limited=None):
+        self._limited = limited
         self.case, self.calls, self.executed, self.tasks = case, {}, {}, []
         self.world = World(
             1,
@@ -150,22 +150,24 @@ class Trial:
                 if one is not other:
                     self.world.network.set_distance(one.name, other.name, round(trip_ms * 5e5), bytes_per_s)
 
-    def call(self, timeout_s=5, cost_ms=None, *, waits_for_result=True):
+    def call(self, timeout_s=5, limited=None):
         """Begin a call, and return a task with the name of its outcome."""
-        number, cost_ms = len(self.tasks), self.case.command_ms if cost_ms is None else cost_ms
+        number, cost_ms = len(self.tasks), self.case.command_ms
         api, machine = self.senders[number % len(self.senders)]
 
+        def send():
+            if self.case.kind == "methods":
+                return machine.order.using(timeout_s=timeout_s)(number, cost_ms, self._picture)
+            method = api.propose if self.case.kind == "log" else api.apply
+            return method(Order(number, cost_ms, self._picture), timeout_s=timeout_s)
+
         async def call():
-            began_s, outcome = self.now_s, "acknowledged"
+            outcome = "acknowledged"
             try:
-                if self.case.kind == "methods":
-                    await machine.order.using(timeout_s=timeout_s)(number, cost_ms, self._picture)
-                else:
-                    send = api.apply if waits_for_result and self.case.kind != "log" else api.propose
-                    await send(Order(number, cost_ms, self._picture), timeout_s=timeout_s)
-            except RaftError as error:
+                await (send() if limited is None else limited(send))
+            except Exception as error:
                 outcome = type(error).__name__
-            self.calls[number] = Call(outcome, began_s, self.now_s)
+            self.calls[number] = Call(outcome, self.now_s)
             return outcome
 
         self.tasks.append(self.world.task(call()))
@@ -174,19 +176,14 @@ class Trial:
     async def possible_rate(self):
         """Return the rate at which a burst of patient calls is served."""
         began_s = self.now_s
-        assert await outcomes_of([self.call(600) for _ in range(40)]) == {"acknowledged": 40}
+        assert set(await asyncio.gather(*(self.call(600) for _ in range(40)))) == {"acknowledged"}
         return 40 / (self.now_s - began_s)
 
-    async def offer(self, rate, seconds, **options):
-        """Begin calls at random times with this mean rate, and return their tasks."""
-        chance, tasks, due_s = self.world.fork(), [], self.now_s
+    async def offer(self, rate, seconds):
+        """Begin calls at random times with this mean rate."""
+        chance, due_s = self.world.fork(), self.now_s
         end_s = due_s + seconds
         while (due_s := due_s + chance.expovariate(rate)) < end_s:
             if due_s > self.now_s:
                 await self.world.sleep(due_s - self.now_s)
-            tasks.append(self.call(**options))
-        return tasks
-
-
-async def outcomes_of(tasks):
-    return Counter(await asyncio.gather(*tasks))
+            self.call(limited=self._limited)
