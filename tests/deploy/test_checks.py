@@ -101,7 +101,8 @@ def test_night_finds_a_damaged_index_and_a_lost_host(tmp_path):
 )
 def test_deploy_migrates_unless_a_node_is_the_last_with_the_original_rows(tmp_path, is_last, when, steps):
     voters = [replace(status(id, "follower", 1), has_foreign_values=id != 3) for id in (1, 2, 3)]
-    why = _why_last_original(3, voters).text if is_last else "node 2: its command has failed"
+    last = _why_last_original(3, voters)
+    why = f"{last.text} [reason={last.reason}]" if is_last else "node 2: its command has failed"
     folder = shutil.copytree(DEPLOY, tmp_path / "cluster")
     (folder / "environment").write_text(FOR_DJANGO)
     (folder / "switch.sh").write_text("#!/bin/sh\necho switch")
