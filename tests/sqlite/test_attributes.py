@@ -312,3 +312,38 @@ def test_class_with_apply_keeps_its_attributes():
 
     with (service := Service(machine=Counting())).testing():
         assert service.wait(service.apply, "a") == 1
+
+
+@pytest.mark.parametrize("flag", [False, "", b"", 0, None])
+def test_cache_with_a_flag_cannot_be_filled(flag):
+    class Flagged(SqliteMachine):
+        tables = "CREATE TABLE t (a)"
+
+        def __init__(self):
+            self.cache = {"rows": set(), "loaded": flag}
+
+        @query
+        def load(self) -> None:
+            self.cache["loaded"] = True
+
+    service = Service(machine=Flagged())
+    with service.testing(), pytest.raises(ConfigurationError, match=r"cannot change self\.cache"):
+        service.machine.load.wait()
+
+
+def test_first_direct_call_of_another_method_is_no_change(recwarn):
+    class Nested(SqliteMachine):
+        tables = "CREATE TABLE t (a)"
+
+        @query
+        def count(self) -> int:
+            return 7
+
+        @command
+        def add(self) -> int:
+            return self.count.direct()
+
+    service = Service(machine=Nested())
+    with service.testing():
+        assert service.machine.add.wait() == 7
+    assert not recwarn

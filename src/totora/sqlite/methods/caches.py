@@ -10,6 +10,7 @@ from typing import Any, Final, TypeVar
 from ...errors import ConfigurationError
 from ...raft.api.lines import warn_without_raising
 from ...raft.deferred import is_cached
+from ...state.methods.method import Method
 
 T = TypeVar("T")
 
@@ -68,8 +69,14 @@ def run_and_compare(name: str, machine: object, function: Callable[[], T]) -> T:
 
 def _attributes_of(machine: object) -> dict[str, Any]:
     """Return the attributes of a machine and its classes, except the private ones that its node may change meanwhile."""
-    members = _members_of(type(machine)) | vars(machine)
-    return {name: value for name, value in members.items() if not name.startswith(("_SqliteMachine", "__"))}
+    of_class = _members_of(type(machine))
+    members = of_class | vars(machine)
+    return {
+        name: value
+        for name, value in members.items()
+        # A command or query stores its bound form in the object at its first use.
+        if not name.startswith(("_SqliteMachine", "__")) and not issubclass(type(of_class.get(name)), Method)
+    }
 
 
 def _parts_of(value: Any) -> tuple[int, list[object]]:
