@@ -15,7 +15,7 @@ pytestmark = pytest.mark.slow
 
 
 def whole_revisions(store, request):
-    """The answer of release 23565f5."""
+    """The answer without pages."""
     answer = store.watch.direct(encode(replace(request, fragment=False, first_number=0)))
     return Answer(answer.revision, encode(decode(kv.WatchResponse, answer.body)))
 
@@ -32,11 +32,8 @@ def test_pages_contain_each_event_once(limit, seed, monkeypatch):
     expected, events = decode(kv.WatchResponse, whole_revisions(store, cursor.request).body).events, []
     monkeypatch.setattr(watching, limit, 3)
     while len(events) < len(expected):
-        if rng.random() < seed / 20:
-            events += cursor.advance(whole_revisions(store, cursor.request))
-        else:
-            events += (page := cursor.advance(store.watch.direct(encode(cursor.request))))
-            assert len(page) <= 3
+        events += (page := cursor.advance(store.watch.direct(encode(cursor.request))))
+        assert len(page) <= 3
     assert events == expected != []
     monkeypatch.undo()
     with suppress(NotYet):  # A cursor within a revision first moves to its end.

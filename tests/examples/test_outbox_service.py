@@ -74,4 +74,4 @@ def test_command_of_the_docstring_prints_both_mails(tmp_path):
 def test_unit_tests_pass(tmp_path):
     options = "-p", "no:cacheprovider", f"--basetemp={tmp_path}"
     ended = python("-m", "pytest", *options, ROOT / "examples/test_outbox_service.py")
-    assert "3 passed" in ended.out, ended.out
+    assert "4 passed" in ended.out, ended.out

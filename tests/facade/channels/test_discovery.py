@@ -54,7 +54,7 @@ def test_discovery_and_restart_in_threads(tmp_path: Path) -> None:
 def test_discovery_error_raises_from_start(tmp_path: Path) -> None:
     """What is seen before anything is asked, and what is found by the thread."""
     nodes = free_addresses(2)
-    with pytest.raises(ConfigurationError, match="needs a data_dir"):
+    with pytest.raises(ConfigurationError, match="needs a directory"):
         RaftNode.start(1, Discovery(list(nodes.values()), 2, nodes[1]), entry_type=str, data_dir=":memory:")
     (tmp_path / "node-1").write_text("")
     with pytest.raises(ConfigurationError, match="node-1"):
