@@ -291,7 +291,7 @@ def test_only_the_leader_vouches_for_a_voter_that_has_not_answered():
         == MARGINS[0]
     )
     assert describe_margins({1: REFUSED, 2: follower, 3: REFUSED})[0].startswith("no majority is known")
-    assert describe_margins({2: follower})[0] == MARGINS[1], "the others were not asked"
+    assert describe_margins({2: follower})[0].endswith("list all nodes")
 
 
 def test_two_voters_are_a_problem_while_a_third_node_is_listed():

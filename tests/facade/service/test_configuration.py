@@ -104,6 +104,22 @@ def test_thread_that_outlives_a_test_never_reaches_the_configured_cluster(config
     assert configured.taken == []
 
 
+def test_thread_that_outlives_a_test_cannot_name_the_configured_cluster(configured):
+    def take_late():
+        assert has_ended.wait(HANG_S)
+        with closing(Service(seats := Seats(), nodes=os.environ["TOTORA_NODES"])):
+            seats.take.wait("late")
+
+    has_ended = threading.Event()
+    with ThreadPoolExecutor(1) as pool:
+        with Shop().service.testing():
+            late = pool.submit(take_late)
+        has_ended.set()
+        with pytest.raises(ConfigurationError, match="within the block"):
+            late.result(HANG_S)
+    assert configured.taken == []
+
+
 def test_each_test_starts_empty(caplog):
     shop = Shop()
     with shop.service.testing():
