@@ -22,7 +22,6 @@ import pytest
 
 import totora.sim
 from tests.machinery import probe
-from totora import InvalidRequest
 from totora.errors import CommandFailed, NodeStopped, OutcomeUnknown, Unavailable
 from totora.raft.core import election
 from totora.sim import FAULTS, Cluster, Divergence, ScriptError, Violation
@@ -727,14 +726,11 @@ def test_fault_takes_no_time_unless_all_nodes_of_a_new_cluster_run() -> None:
             assert cluster.kill(1).now == before
 
 
-def test_class_with_the_same_name_is_another_class() -> None:
-    order, refund = (make_dataclass("Created", [("cents", int)]) for _ in range(2))
-    order.__module__, refund.__module__ = "orders", "refunds"
-    with (
-        Cluster(1, entry_type=order) as cluster,
-        pytest.raises(InvalidRequest, match=r"refunds\.Created arrives as orders"),
-    ):
-        cluster.start().propose(refund(5))
+def test_caller_may_use_the_classes_of_an_earlier_release() -> None:
+    old, new = (make_dataclass("Book", [("title", str)]) for _ in range(2))
+    old.__module__, new.__module__ = "first", "second"
+    with Cluster(1, entry_type=new) as cluster:
+        assert cluster.start().propose(old("a")).value == new("a")
 
 
 def test_delay_before_the_start_is_not_the_first_fault() -> None:
