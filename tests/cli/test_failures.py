@@ -126,7 +126,9 @@ def test_append_resumes_after_election(tmp_path: Path) -> None:
 
     try:
         ended = run(scenario())
-        assert (ended.code, ended.err) == (0, "")
+        # On a busy machine, the other nodes start so late that the command says why it waits.
+        assert ended.code == 0
+        assert all(line.startswith("still waiting, because") for line in ended.err.splitlines())
         assert ended.objects[0]["appended"] == 2
         log = cluster("log", "--json")
         assert [entry["value"] for entry in log.objects] == ["a", "b"]

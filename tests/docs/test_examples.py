@@ -116,8 +116,9 @@ def compiled(code: str) -> CodeType:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("code", list(examples()))
-def test_example_of_an_object_runs(code: str) -> None:
+def test_example_of_an_object_runs(code: str, tmp_path, monkeypatch) -> None:
     """Each example uses its own node, whose queue contains one job."""
+    monkeypatch.chdir(tmp_path)
     code = code.replace("timeout_s=1)", f"timeout_s={HANG_S})")
 
     async def run() -> None:

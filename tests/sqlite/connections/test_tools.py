@@ -7,6 +7,7 @@ from contextlib import closing
 import pytest
 
 from tests.machinery.marks import marked
+from totora import Unavailable
 from totora.raft.wire.recorded import Step
 from totora.sim import Cluster
 from totora.sqlite import SqlDatabase
@@ -115,8 +116,8 @@ def test_pragmas_and_the_count_do_not_wait_for_the_write_lock(database):
 def test_count_can_be_read_without_a_leader(cluster, database):
     for host in cluster.world.hosts.values():
         host.kill()
-    with pytest.raises(sqlite3.OperationalError, match="the leader has not answered"):
-        database.connect().execute("PRAGMA legacy_alter_table")
+    with pytest.raises(Unavailable, match="no node runs"):
+        database.connect().execute("BEGIN IMMEDIATE").execute("SELECT 1")
     assert database.connect().total_changes == 0
 
 
