@@ -18,17 +18,17 @@ from unittest.mock import patch
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
-from tests.classes.node import test_stored_types
-from tests.classes.transactions import test_start
-from tests.docs import test_second_release
+from tests.classes.node import stored_rows
+from tests.classes.transactions import first_checksums
+from tests.docs import second_releases
 from tests.machinery.programs import Program
 from tests.machinery.sources import OneNode
 from tests.released.histories import HISTORIES
 from tests.released.release import HERE, RELEASES, python
 from tests.released.services import Nodes
 from tests.released.shelves import ROOT, Shelf
-from tests.released.stored import test_conversions, test_keys_and_events, test_pickled_buckets, test_waking
-from tests.released.stored.test_refusals import read_frame
+from tests.released.stored import converted_classes, keyed_shop, pickling, waking_names
+from tests.released.stored.frames import read_frame
 from tests.sqlite.deploys import edits
 from totora.types import format_address
 
@@ -92,12 +92,12 @@ def written_by(*releases):
 
 @written_by(*RELEASES)
 def buckets(old):
-    old.python("-c", test_pickled_buckets.PROGRAM)
+    old.python("-c", pickling.PROGRAM)
 
 
 @written_by(*RELEASES)
 def rows(old):
-    old.python("-c", test_stored_types.first_program({1: old.address}))
+    old.python("-c", stored_rows.first_program({1: old.address}))
 
 
 # -- effects that later rules have changed
@@ -114,7 +114,7 @@ def nested_calls(old):
 
 @written_by("3016b68")
 def keys(old):
-    (old.folder / "shop.py").write_text(test_keys_and_events.PROGRAM)
+    (old.folder / "shop.py").write_text(keyed_shop.PROGRAM)
     with patch.dict(
         os.environ, PYTHONHASHSEED="1"
     ):  # The release identifies a call by the order of its sets.
@@ -123,7 +123,7 @@ def keys(old):
 
 @written_by("3016b68")
 def events(old):
-    (old.folder / "shop.py").write_text(test_keys_and_events.PROGRAM)
+    (old.folder / "shop.py").write_text(keyed_shop.PROGRAM)
     backup = f"totora('backup', 'backup', '--nodes=1={format_address(old.address)}', '--timeout=100')"
     old.python("shop.py", old.port, "data", f"[*retries('a')], {backup}")
     old.restore("backup", "by_old")
@@ -131,14 +131,14 @@ def events(old):
 
 @written_by("3016b68")
 def plain_bank(old):
-    (old.folder / "bank.py").write_text(test_conversions.BANK)
-    old.python("bank.py", old.port, test_conversions.ACCOUNTS)
+    (old.folder / "bank.py").write_text(converted_classes.BANK)
+    old.python("bank.py", old.port, converted_classes.ACCOUNTS)
 
 
 @written_by("3341ce1")
 def plain_stock(old):
     """Each directory begins with a plain class that has added 2**63, and then tries to add as much again."""
-    (old.folder / "stock.py").write_text(test_conversions.STOCK)
+    (old.folder / "stock.py").write_text(converted_classes.STOCK)
     old.python("stock.py", old.port, "data", "add", "much")
     for name, runs in {
         "converted": ["converted held add much crash", "converted crash"],
@@ -173,15 +173,15 @@ def unfinished(old):
 
 @written_by("3341ce1")
 def checksums(old):
-    old.python("-c", test_start.WRITE, old.folder / "1", old.port, cwd=ROOT)
+    old.python("-c", first_checksums.WRITE, old.folder / "1", old.port, cwd=ROOT)
 
 
 @written_by("c93fa51")
 def examples(old):
-    for key in test_second_release.STORED_EXAMPLES:
+    for key in second_releases.STORED_EXAMPLES:
         site = OneNode(old.folder / key.partition(":")[0])
         site.data.parent.mkdir()
-        old.python("-c", test_second_release.writing_once(key, site), site.data, 1, cwd=old.tree)
+        old.python("-c", second_releases.writing_once(key, site), site.data, 1, cwd=old.tree)
 
 
 @written_by("4921f23")
@@ -202,8 +202,8 @@ def wildcard(old):
 
 @written_by("4add17a")
 def waking(old):
-    (old.folder / "names.py").write_text(test_waking.PROGRAM)
-    for name, steps in test_waking.STEPS.items():
+    (old.folder / "names.py").write_text(waking_names.PROGRAM)
+    for name, steps in waking_names.STEPS.items():
         old.python("names.py", f"1={format_address(old.address)}", name, "a", "b", *steps)
 
 

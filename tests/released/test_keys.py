@@ -6,7 +6,7 @@ import pytest
 
 from support.ports import free_addresses
 from tests.released.release import LIVE, python
-from tests.released.stored.test_keys_and_events import PROGRAM
+from tests.released.stored.keyed_shop import PROGRAM
 
 pytestmark = [pytest.mark.slow, pytest.mark.parametrize("release", LIVE)]
 

@@ -6,7 +6,7 @@ from itertools import combinations
 
 import pytest
 
-from tests.sqlite.test_other_programs import Applied, Recorded, check_file, failing, run, set_aside, write
+from tests.sqlite.checked_files import Applied, Recorded, check_file, failing, run, set_aside, write
 from totora import Client, Stale, Unavailable
 from totora.raft.storage.audit import AuditFile
 from totora.sqlite.running import damage

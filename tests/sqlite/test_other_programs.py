@@ -14,14 +14,13 @@ from click.testing import CliRunner
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, eventually_in_thread
 from tests.machinery import probe
+from tests.sqlite.checked_files import Applied, Items, Recorded, check_file, failing, run, set_aside, write
 from tests.sqlite.connections.play import append, appending, numbers, play
 from tests.sqlite.machines import UP_TO, Anything, add, names, run_all
-from totora import Client, LocalFailure, Node, Settings, SqliteMachine, command, query
+from totora import Client, LocalFailure, Node, Settings
 from totora.cli.commands.offline import verify
 from totora.facade.client import check_file_of
-from totora.raft.client import one_node
 from totora.raft.system.worker import ignore
-from totora.sim import World
 from totora.sqlite.disk import files
 from totora.sqlite.disk.copier import Copier
 from totora.sqlite.methods.recording import TransactionLost
@@ -274,42 +273,6 @@ def test_earlier_copy_with_its_time_is_noticed(start, tmp_path, is_restored):
         machine.snapshot()
 
 
-class Items(SqliteMachine):
-    tables = "CREATE TABLE items (name TEXT UNIQUE)"
-
-    def open(self, directory):
-        self.file = directory / "state.sqlite"
-        super().open(directory)
-
-
-class Applied(Items):
-    def apply(self, name: str) -> int:
-        self.db.execute("INSERT INTO items VALUES (?)", (name,))
-        return self.db.execute("SELECT count(*) FROM items").fetchone()[0]
-
-    def query(self, name: str) -> int:
-        return len(self.db.execute("SELECT 1 FROM items WHERE name = ?", (name,)).fetchall())
-
-
-class Recorded(Items):
-    @command
-    def add(self, name: str) -> int:
-        self.db.execute("INSERT INTO items VALUES (?)", (name,))
-        return self.db.execute("SELECT count(*) FROM items").fetchone()[0]
-
-    @query
-    def count(self, name: str) -> int:
-        return len(self.db.execute("SELECT 1 FROM items WHERE name = ?", (name,)).fetchall())
-
-
-async def write(host, name):
-    return await (host.machine.add(name) if isinstance(host.machine, Recorded) else host.running.apply(name))
-
-
-def set_aside(world):
-    return sorted(fields["node"] for _, _, event, fields in world.log if event == "data_set_aside")
-
-
 async def compare(world):
     async with Client(
         world.nodes, machine=world.machine(), ports=lambda: world.client_ports(world.fork())
@@ -323,12 +286,6 @@ async def require_sound(world, count):
     for host in world.hosts.values():
         assert execute(host.machine.file, "SELECT count(*) FROM items") == [(count + 1,)]
         assert host.running.status().why is None
-
-
-def run(machine, scenario, size=3):
-    World(1, size=size, machine=machine, settings=Settings(heartbeat_s=0.3, segment_bytes=1 << 16)).run(
-        scenario
-    )
 
 
 @pytest.mark.slow
@@ -455,16 +412,6 @@ def flip_bit_in_index(data, file):
     data = bytearray(data)
     data[data.index(b"bob", (page - 1) * PAGE_BYTES, page * PAGE_BYTES) + 2] ^= 1
     return bytes(data)
-
-
-async def check_file(world, host):
-    ports = world.client_ports(world.fork())
-    return await one_node.check_file(ports, host.address, ports.clock.now_ns() + 60 * 10**9)
-
-
-def failing(world):
-    statuses = (host.running.status() for host in world.hosts.values())
-    return [each.id for each in statuses if any("failed its check" in fault for fault in each.faults)]
 
 
 async def start_with_damaged_index(world, tmp_path):

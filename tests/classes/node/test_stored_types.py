@@ -4,6 +4,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import run
+from tests.classes.node.stored_rows import PROGRAM, first_program
 from tests.machinery.backups import copied, restored
 from tests.machinery.nodes import QUICK
 from tests.released.release import LIVE, RELEASES, data, programs, python
@@ -29,37 +30,6 @@ def test_backup_has_the_types_of_values(tmp_path):
     run(scenario())
     with pytest.raises(ConfigurationError, match=r"is at version 1 .* Baseline\(2\)"):
         state_at(tmp_path / "1", [Dict(str), Baseline(2)], 1)
-
-
-PROGRAM = """
-import asyncio, dataclasses, totora
-
-{declaration}
-@dataclasses.dataclass
-class Row:
-    {field}: int = 0
-
-class Rows(totora.Replicated):
-    rows: list[Row]
-
-    @totora.command
-    def add(self, row: Row) -> int:
-        self.rows.append(row)
-        return sum(each.{field} for each in self.rows)
-
-async def main():
-    settings = totora.Settings(request_timeout_s=60)
-    async with totora.Node(1, {nodes}, objects=[rows := Rows()], data_dir="data", settings=settings) as node:
-        await rows.add(Row(10))
-        await node.snapshot()
-        print("sum", await rows.add(Row(1)))
-
-asyncio.run(main())
-"""
-
-
-def first_program(nodes):
-    return PROGRAM.format(declaration="", field="paid", nodes=nodes)
 
 
 @pytest.mark.parametrize("release", [*RELEASES[:-1], pytest.param(RELEASES[-1], marks=pytest.mark.required)])

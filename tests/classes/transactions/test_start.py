@@ -156,18 +156,6 @@ def test_pieces_of_a_stream_depend_only_on_its_bytes(seed, monkeypatch):
             list(map(msgspec.msgpack.decode, split(damaged, 100)))
 
 
-WRITE = """
-import asyncio, sys
-from tests.classes.transactions.stock import node, program
-
-async def main():
-    async with node("once", objects := program("once"), sys.argv[1], {1: ("127.0.0.1", int(sys.argv[2]))}):
-        await objects[0].fill(0, 1_000, 8)
-
-asyncio.run(main())
-"""
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("release", ["3341ce1"])
 def test_checksums_of_release_0_4_are_adopted(release, tmp_path):

@@ -8,8 +8,9 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.released.release import data
+from tests.released.stored.frames import read_frame
 from totora import Client, ConfigurationError, Node, Settings
-from totora.raft.wire.frames import PREFIX_BYTES, only_header
+from totora.raft.wire.frames import only_header
 from totora.raft.wire.handshake import Refusal, decode_answer
 from totora.rules import OLDEST_RELEASE
 
@@ -24,13 +25,6 @@ def messages(release, tmp_path):
 
 def names_remedy(text):
     return f"runs a totora before {OLDEST_RELEASE}" in text and "upgrade all nodes and clients" in text
-
-
-def read_frame(stream):
-    stream.settimeout(HANG_S)
-    with stream.makefile("rb") as file:
-        prefix = file.read(PREFIX_BYTES)
-        return prefix + file.read(int.from_bytes(prefix[:4], "little"))
 
 
 def answer_once(listener, welcome):
