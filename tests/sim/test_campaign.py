@@ -332,8 +332,8 @@ def test_torn_ledger_line_is_ignored(tmp_path: Path) -> None:
         with Ledger(path) as ledger:
             list(Campaign(SHORT, range(2), executor=executor, ledger=ledger).run())
         assert [plan.seed for plan in executor.plans] == [1]
-        _, *results = map(json.loads, path.read_text().splitlines())
-        assert [result["seed"] for result in results] == [0, 1]
+        lines = map(json.loads, path.read_text().splitlines())
+        assert [line["seed"] for line in lines if line["type"] == "played"] == [0, 1]
 
 
 def test_invalid_ledger_is_rejected_unchanged(tmp_path: Path) -> None:
