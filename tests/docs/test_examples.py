@@ -21,10 +21,10 @@ import pytest
 
 import totora.objects
 from support.ports import free_addresses
+from tests.machinery.pages import pages_of
 from totora import Node
 from totora.objects import Barriers, Counter, Locks, Queue, Set
 
-REFERENCE: Final = Path(__file__).parents[2] / "docs/reference"
 DIRECTIVE: Final = re.compile(
     r"^\.\. auto(class|function):: ([\w.]+)(?:\(\))?\n((?:   :.*\n)*)", re.MULTILINE
 )
@@ -44,7 +44,7 @@ class Documented:
 
 
 def documented() -> Iterator[Documented]:
-    for page in sorted(REFERENCE.glob("*.md")):
+    for page in pages_of("reference"):
         for kind, path, options in DIRECTIVE.findall(page.read_text()):
             module, _, name = path.rpartition(".")
             thing = getattr(importlib.import_module(module), name)

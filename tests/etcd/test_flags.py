@@ -278,7 +278,7 @@ def test_compaction_keeps_the_retention(retention, every_s, kept):
 def test_each_flag_has_one_meaning_and_refused_ones_are_documented():
     groups = [set(SUPPORTED), set(REFUSED), set(DISCOVERY), IGNORED]
     assert sum(map(len, groups)) == len(set().union(*groups))
-    page = (Path(__file__).parents[2] / "docs/reference/etcd.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/appendix/reference/etcd.md").read_text()
     assert [name for name in (*REFUSED, *DISCOVERY) if f"`--{name}`" not in page] == [
         "client-cert-allowed-cn"
     ]

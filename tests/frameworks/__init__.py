@@ -1,1 +1,3 @@
-"""totora within web servers, task queues and test tools, set up as docs/guide/web-services.md and their own pages say."""
+"""totora within web servers, task queues and test tools, set up as
+docs/appendix/guide/web-services.md and their own pages say.
+"""

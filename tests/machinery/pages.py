@@ -48,8 +48,14 @@ def shape(line: str) -> str:
     return line.strip()
 
 
+def pages_of(folder: str) -> list[Path]:
+    """The pages in a folder of the manual, such as "guide", and those in the appendix's folder of that name."""
+    return sorted([*ROOT.glob(f"docs/{folder}/*.md"), *ROOT.glob(f"docs/appendix/{folder}/*.md")])
+
+
 def guide(name: str) -> str:
-    return (ROOT / "docs" / "guide" / f"{name}.md").read_text()
+    (page,) = (page for page in pages_of("guide") if page.stem == name)
+    return page.read_text()
 
 
 def write_files(folder: Path, page: str, only: str | None = None) -> None:

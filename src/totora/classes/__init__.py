@@ -34,7 +34,7 @@ Words:
 Invariants:
 
 * Code of a transactional class or its records runs on the event loop only if it is short, apart from the exceptions in
-  docs/design/execution.md.
+  docs/appendix/design/execution.md.
 * A call is understood completely, or not executed (`schema.matching`).
 * A result that is used without `await` and a lost change are reported (`raft.api.pending`,
   `transactions.lost_changes`).

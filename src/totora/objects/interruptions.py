@@ -3,7 +3,7 @@
 Otherwise the lease would still be renewed, although nobody would release it.
 
 A signal handler can raise an exception between any two steps of the main thread, also before the first line of a
-function. See docs/design/timers.md#leases-for-locks-elections-and-jobs.
+function. See docs/appendix/design/timers.md#leases-for-locks-elections-and-jobs.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """What the manual promises to accept. Everything else may be refused, but must not lose data either.
 
-The sources are docs/reference/edits.md and docs/guide/changing-types.md.
+The sources are docs/appendix/reference/edits.md and docs/appendix/guide/changing-types.md.
 """
 
 from __future__ import annotations

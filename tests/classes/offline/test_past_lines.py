@@ -42,7 +42,7 @@ def restore(at, name="new"):
 
 
 def test_procedure_of_the_manual_under_traffic_and_across_a_snapshot():
-    page, printed, is_done = (ROOT / "docs/guide/undo.md").read_text(), "", threading.Event()
+    page, printed, is_done = (ROOT / "docs/appendix/guide/undo.md").read_text(), "", threading.Event()
     expected = {id: f"old {id}" for id in range(-1_500, 0)}
 
     def traffic():

@@ -1,4 +1,4 @@
-"""Edits of types, for each kind of record and each place that stores it (docs/guide/changing-types.md)."""
+"""Edits of types, for each kind of record and each place that stores it (docs/appendix/guide/changing-types.md)."""
 
 import dataclasses
 import enum

@@ -1,4 +1,4 @@
-"""A small program, and the edits of its source that the table in docs/reference/edits.md lists."""
+"""A small program, and the edits of its source that the table in docs/appendix/reference/edits.md lists."""
 
 import sys
 from dataclasses import dataclass

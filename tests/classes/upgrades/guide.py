@@ -4,7 +4,8 @@ from itertools import chain, takewhile
 from pathlib import Path
 
 PAGES = [
-    Path(__file__).parents[3] / "docs/reference" / name for name in ("edits.md", "plain-corner-cases.md")
+    Path(__file__).parents[3] / "docs/appendix/reference" / name
+    for name in ("edits.md", "plain-corner-cases.md")
 ]
 
 

@@ -1,4 +1,4 @@
-"""Three releases of a program with all declarations, in rolling upgrades (docs/guide/changing-types.md)."""
+"""Three releases of a program with all declarations, in rolling upgrades (docs/appendix/guide/changing-types.md)."""
 
 import enum
 from dataclasses import dataclass

@@ -9,7 +9,7 @@ from typing import Final
 
 __all__ = ["find_command", "find_configuration", "find_user_commands", "replace_addresses"]
 
-PAGE: Final = (Path(__file__).parents[3] / "docs/guide/postgresql.md").read_text()
+PAGE: Final = (Path(__file__).parents[3] / "docs/appendix/guide/postgresql.md").read_text()
 ADDRESS: Final = re.compile(r"\b10\.0\.0\.(\d):(\d+)")
 
 

@@ -23,7 +23,9 @@ __all__ = ["TUNING", "Moving", "Program", "WithFiles"]
 
 Program: TypeAlias = Literal["etcd", "totora"]
 
-PAGE: Final = (Path(__file__).parents[3] / "docs/guide/move-from-etcd.md").read_text().replace("\\\n", "")
+PAGE: Final = (
+    (Path(__file__).parents[3] / "docs/appendix/guide/move-from-etcd.md").read_text().replace("\\\n", "")
+)
 
 TUNING: Final = {"heartbeat-interval": 250, "election-timeout": 2_500}
 """On a slow machine, etcd would otherwise lose its leader."""

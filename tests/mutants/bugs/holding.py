@@ -71,7 +71,7 @@ BUGS: Final = (
     Bug(
         "one_place_too_many",
         "So many are inside at a time, and no more.",
-        "design/timers.md#leases-for-locks-elections-and-jobs",
+        "appendix/design/timers.md#leases-for-locks-elections-and-jobs",
         [(Locks.lease_ended, "len(room.inside) < room.limit", "len(room.inside) <= room.limit")],
         tests=["test_lock_is_fifo"],
         workload="holding",
@@ -79,7 +79,7 @@ BUGS: Final = (
     Bug(
         "job_given_to_all_who_wait",
         "A job is given to one worker at a time.",
-        "design/timers.md#leases-for-locks-elections-and-jobs",
+        "appendix/design/timers.md#leases-for-locks-elections-and-jobs",
         [(Queue._assign_jobs, "jobs.popleft()", "jobs.first()")],
         tests=["test_jobs_and_workers_are_fifo"],
         workload="holding",
@@ -87,7 +87,7 @@ BUGS: Final = (
     Bug(
         "job_dies_with_its_worker",
         "A job ends by being done alone.",
-        "design/timers.md#leases-for-locks-elections-and-jobs",
+        "appendix/design/timers.md#leases-for-locks-elections-and-jobs",
         [
             (
                 Queue.lease_ended,
@@ -101,7 +101,7 @@ BUGS: Final = (
     Bug(
         "job_done_by_whoever_had_it",
         "A worker whose lease has ended has not done the job.",
-        "design/timers.md#leases-for-locks-elections-and-jobs",
+        "appendix/design/timers.md#leases-for-locks-elections-and-jobs",
         [(Queue.lease_ended, "job = self.taken.pop(lease, None)", "job = self.taken.get(lease)")],
         tests=["test_holders_of_one_machine_share_their_leases"],
         workload="holding",
@@ -109,7 +109,7 @@ BUGS: Final = (
     Bug(
         "barrier_opens_for_all_but_one",
         "No participant passes the barrier before all have arrived.",
-        "design/timers.md#leases-for-locks-elections-and-jobs",
+        "appendix/design/timers.md#leases-for-locks-elections-and-jobs",
         [(Barriers.arrive.function, "if len(gate.arrived) < size:", "if len(gate.arrived) < size - 1:")],
         tests=["test_barrier_releases_waiting_parties"],
         workload="holding",
@@ -126,7 +126,7 @@ BUGS: Final = (
     Bug(
         "request_ends_with_its_caller",
         "A caller that gave up holds nothing.",
-        "design/timers.md#leases-for-locks-elections-and-jobs",
+        "appendix/design/timers.md#leases-for-locks-elections-and-jobs",
         [
             (
                 Acquisition._attempt,
@@ -141,7 +141,7 @@ BUGS: Final = (
     Bug(
         "unclaimed_delivery_counts",
         "A delivery to a dead worker does not count.",
-        "design/timers.md#leases-for-locks-elections-and-jobs",
+        "appendix/design/timers.md#leases-for-locks-elections-and-jobs",
         [(Claims.take.function, "self.unclaimed[lease] = None", "pass")],
         violates=["a delivery to a dead worker does not count"],
         tests=["test_dead_workers_use_no_deliveries"],

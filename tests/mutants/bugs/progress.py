@@ -88,7 +88,7 @@ BUGS: Final = (
     Bug(
         "past_timer_keeps_its_time",
         "A timer for a past time follows those that are due.",
-        "design/timers.md",
+        "appendix/design/timers.md",
         [(Timers.add_late, "now_ns if is_fair else due_ns", "due_ns")],
         ["no timer starves another"],
         ["test_timer_for_the_past_follows_those_that_are_due"],
@@ -97,7 +97,7 @@ BUGS: Final = (
     Bug(
         "returned_job_is_always_first",
         "Other jobs pass one that keeps returning.",
-        "guide/jobs.md",
+        "appendix/guide/jobs.md",
         [(Endings.lets_others_pass, "return True", "return False")],
         ["no job blocks its queue"],
         ["test_other_jobs_pass_a_job_that_keeps_returning"],

@@ -27,7 +27,9 @@ def _has(*parts: str) -> tuple[str, ...]:
 
 
 def _bug(name: str, breaks: str, mistake: Mistake, violates: tuple[str, ...], test: str = SINGLE_NODE) -> Bug:
-    return Bug(name, breaks, "design/transactions.md", [mistake], violates, [test], workload="accounts")
+    return Bug(
+        name, breaks, "appendix/design/transactions.md", [mistake], violates, [test], workload="accounts"
+    )
 
 
 BUGS: Final = (

@@ -20,7 +20,12 @@ GENERATED: Final = "test_generated_mistakes_are_undone_and_all_later_writes_are_
 
 def _bug(name: str, breaks: str, mistake: Mistake, *tests: str) -> Bug:
     return Bug(
-        name, breaks, "design/transactions.md", [mistake], tests=tests, unlikely="Random runs undo nothing."
+        name,
+        breaks,
+        "appendix/design/transactions.md",
+        [mistake],
+        tests=tests,
+        unlikely="Random runs undo nothing.",
     )
 
 

@@ -1,6 +1,6 @@
 """Tests of jobs that cannot be decoded or fail repeatedly.
 
-Workers continue, and no job is lost (docs/guide/locks-and-queues.md).
+Workers continue, and no job is lost (docs/appendix/guide/locks-and-queues.md).
 """
 
 from __future__ import annotations

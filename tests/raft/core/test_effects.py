@@ -1,4 +1,4 @@
-"""Tests of how a leader appends the effects of calls, and directly after them the calls (docs/design/execution.md)."""
+"""Tests of how a leader appends the effects of calls, and directly after them the calls (docs/appendix/design/execution.md)."""
 
 from __future__ import annotations
 

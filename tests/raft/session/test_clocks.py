@@ -1,4 +1,4 @@
-"""Tests of the estimate of UTC from the clocks of the members (docs/design/timers.md)."""
+"""Tests of the estimate of UTC from the clocks of the members (docs/appendix/design/timers.md)."""
 
 from __future__ import annotations
 

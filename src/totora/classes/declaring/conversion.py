@@ -1,6 +1,6 @@
 """Lets the tables of a class act as the dictionaries of the plain class that other members still run.
 
-`plain.transaction` does the same for its commands (docs/design/transactions.md#conversion).
+`plain.transaction` does the same for its commands (docs/appendix/design/transactions.md#conversion).
 
 A member with the plain class may acknowledge a command whose values cannot be stored as rows. If converted members let
 it fail, their majority would make that member discard the write. So they stop, unless all members had the converted

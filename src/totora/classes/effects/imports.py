@@ -2,7 +2,7 @@
 objects.
 
 The leader's state lacks those objects. So if an entry has both kinds of records, only the nodes that apply it know
-whether it writes them (docs/design/transactions.md#who-checks-an-entry).
+whether it writes them (docs/appendix/design/transactions.md#who-checks-an-entry).
 
 The leader's next command therefore waits for that outcome. An entry takes no idempotency key, because its expected
 values already protect a repetition.

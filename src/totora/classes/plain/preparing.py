@@ -1,7 +1,7 @@
 """Calls `prepare()` after a restore, and keeps it from changing the stored state.
 
 Replicas that have not restarted do not call it. So whatever it changes in annotated attributes would differ between
-replicas, and is undone (docs/design/plain-snapshots.md#changes-by-prepare).
+replicas, and is undone (docs/appendix/design/plain-snapshots.md#changes-by-prepare).
 
 A changed order stays if an attribute without an annotation may hold positions. As for changed values, an unchanged
 program then warns, and an edited one is refused.

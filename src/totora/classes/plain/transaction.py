@@ -75,7 +75,7 @@ class EveryNodeTransaction(LocalTransaction):
 class _PlainCommand(EveryNodeTransaction):
     """A command that keeps its changes if it fails, as it does on members that still have the plain class.
 
-    See docs/design/transactions.md.
+    See docs/appendix/design/transactions.md.
     """
 
     __slots__ = ("_refusal",)

@@ -1,4 +1,5 @@
-"""`Change`: one thing that a command does to the state. Their encoding is a format of the log (docs/design/execution.md).
+"""`Change`: one thing that a command does to the state. Their encoding is a format of the log
+(docs/appendix/design/execution.md).
 
 Names are the stored ones, so a rename changes no entry. A later release may add kinds and fields only with a new
 feature level, unless a release that ignores them gets the same state.

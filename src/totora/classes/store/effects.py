@@ -1,4 +1,4 @@
-"""`Effects`: what one call did at the leader, and how the log carries that (docs/design/execution.md#the-log).
+"""`Effects`: what one call did at the leader, and how the log carries that (docs/appendix/design/execution.md#the-log).
 
 The calls stay in their batches, as their callers have encoded them. Batches of the kind `EFFECTS` come directly before them.
 Together they hold one encoded list with an item for each of the following calls. Each has one piece of it, after a byte of flags.

@@ -1,6 +1,6 @@
 """`Task`: a step that may run the user's code, so that a node can move it off its event loop.
 
-See docs/design/execution.md.
+See docs/appendix/design/execution.md.
 """
 
 from __future__ import annotations

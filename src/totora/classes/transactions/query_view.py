@@ -1,4 +1,6 @@
-"""`QueryView`: what a query in a thread sees besides rows, while commands change the state (docs/design/execution.md)."""
+"""`QueryView`: what a query in a thread sees besides rows, while commands change the state
+(docs/appendix/design/execution.md).
+"""
 
 from __future__ import annotations
 

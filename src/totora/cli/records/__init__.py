@@ -1,4 +1,4 @@
-"""What `totora call`, `totora export`, `totora import` and `totora undo` are built from (docs/guide/data.md).
+"""What `totora call`, `totora export`, `totora import` and `totora undo` are built from (docs/appendix/guide/data.md).
 
 The modules use these words:
 

@@ -1,4 +1,5 @@
-"""`Import`: checks all lines of a file against the types and the cluster, and then writes them (docs/design/transactions.md).
+"""`Import`: checks all lines of a file against the types and the cluster, and then writes them
+(docs/appendix/design/transactions.md).
 
 An exported line has a hash of the cluster's ID. It tells a record that was deleted since its export from one that
 another cluster never had.

@@ -1,4 +1,4 @@
-"""`LaterChanges`: which records the log has assigned or deleted since a point (docs/design/transactions.md#undo).
+"""`LaterChanges`: which records the log has assigned or deleted since a point (docs/appendix/design/transactions.md#undo).
 
 The present values cannot tell that. A record that is missing may have been added again, and deleted on purpose.
 

@@ -1,4 +1,4 @@
-"""How the keys or values of one type become the cells of an SQL table (docs/reference/exports.md)."""
+"""How the keys or values of one type become the cells of an SQL table (docs/appendix/reference/exports.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`UndoWriter`: writes the plan of an undo while others use the same records (docs/design/transactions.md#undo).
+"""`UndoWriter`: writes the plan of an undo while others use the same records (docs/appendix/design/transactions.md#undo).
 
 The client reads the newest entries before each batch, but the cluster compares only values. So it can overwrite an
 equal value that was written during the round trip. The client finds that in the log afterwards, and reports it. If the

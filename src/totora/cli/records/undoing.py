@@ -1,6 +1,6 @@
 """`Undo`: plans what happens to each record that the undone entries have written, and then writes that plan.
 
-See docs/design/transactions.md#undo.
+See docs/appendix/design/transactions.md#undo.
 
 One replay gives the former values. An undo writes deletions, then changes, then additions, so that a counter of IDs is
 never below an existing row. Each of its records names the entry that it takes back. Later plans therefore ignore both,

@@ -1,4 +1,4 @@
-"""etcd's snapshot files, which `etcdctl snapshot save` writes (docs/design/etcd-store.md#etcds-snapshot-files).
+"""etcd's snapshot files, which `etcdctl snapshot save` writes (docs/appendix/design/etcd-store.md#etcds-snapshot-files).
 
 - `exporting`: the content of a store at one moment, as the buckets of a snapshot of etcd.
 - `importing`: fills a new store with the content of a snapshot of etcd.

@@ -1,4 +1,6 @@
-"""`RealCallThreads`: threads for code of the user that may be slow or never end (docs/design/execution.md#slow-calls)."""
+"""`RealCallThreads`: threads for code of the user that may be slow or never end
+(docs/appendix/design/execution.md#slow-calls).
+"""
 
 from __future__ import annotations
 

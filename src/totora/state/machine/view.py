@@ -1,4 +1,4 @@
-"""`View`: tells whether a query in a thread has read one state, while commands continue (docs/design/execution.md)."""
+"""`View`: tells whether a query in a thread has read one state, while commands continue (docs/appendix/design/execution.md)."""
 
 from __future__ import annotations
 

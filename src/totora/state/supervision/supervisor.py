@@ -1,4 +1,5 @@
-"""`SupervisedCall`: runs code of the user in a thread, and times, names and abandons it (docs/design/execution.md#slow-calls).
+"""`SupervisedCall`: runs code of the user in a thread, and times, names and abandons it
+(docs/appendix/design/execution.md#slow-calls).
 
 Nothing stops such a thread from outside, because an exception at an arbitrary line can leave a lock taken. Once a call is
 abandoned, its own next access to the state raises CallInterrupted.

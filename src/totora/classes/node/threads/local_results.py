@@ -1,4 +1,4 @@
-"""`LocalResults`: decodes results for callers in the node's process (docs/design/execution.md#slow-calls)."""
+"""`LocalResults`: decodes results for callers in the node's process (docs/appendix/design/execution.md#slow-calls)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`LocalValues`: decodes stored values for callers in the node's process (docs/design/execution.md#slow-calls).
+"""`LocalValues`: decodes stored values for callers in the node's process (docs/appendix/design/execution.md#slow-calls).
 
 Each value is decoded in a thread. While an object uses `THREADS_MAX` threads, its further values wait.
 

@@ -1,5 +1,5 @@
 """Proves that types and values are *passive*: using them runs no code of the user
-(docs/design/execution.md#slow-calls).
+(docs/appendix/design/execution.md#slow-calls).
 
 To use a value is to create, decode, encode, copy, compare, hash or print it. Every test here lists what it accepts, so
 anything unknown fails the proof. Nothing is executed.

@@ -1,5 +1,5 @@
 """Reads the code of a query, to find out whether it may use an object without rows
-(docs/design/execution.md#slow-calls).
+(docs/appendix/design/execution.md#slow-calls).
 """
 
 from __future__ import annotations

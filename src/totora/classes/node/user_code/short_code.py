@@ -1,4 +1,4 @@
-"""Reads the code of a call, to find out whether it may run on the event loop (docs/design/execution.md).
+"""Reads the code of a call, to find out whether it may run on the event loop (docs/appendix/design/execution.md).
 
 Nothing is executed.
 """

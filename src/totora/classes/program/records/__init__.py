@@ -1,4 +1,5 @@
-"""Exports and imports of records, as far as nodes take part in them (docs/design/transactions.md#export-import-and-undo).
+"""Exports and imports of records, as far as nodes take part in them
+(docs/appendix/design/transactions.md#export-import-and-undo).
 
 - `exports`: the states that clients are reading from this node.
 - `lacked`: what an export leaves out, because its release lacks a part of the stored data.

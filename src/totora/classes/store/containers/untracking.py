@@ -1,4 +1,4 @@
-"""Hides the keys and chunks of tables from the garbage collector (docs/design/transactions.md#garbage-collections).
+"""Hides the keys and chunks of tables from the garbage collector (docs/appendix/design/transactions.md#garbage-collections).
 
 A full collection stops all threads while it visits each tracked object and each item of one. Python tracks every `UUID`, and
 every list. But those in `Rows` are never part of a cycle, so their reference counts alone free them, tracked or not.

@@ -1,4 +1,4 @@
-"""Declared indexes of tables. Each node derives them from its rows (docs/design/transactions.md#indexes).
+"""Declared indexes of tables. Each node derives them from its rows (docs/appendix/design/transactions.md#indexes).
 
 - `cursors`: an entry of an index with a checksum, as text that can go into a URL.
 - `declaration`: an index in the body of a class.
