@@ -132,7 +132,7 @@ def test_program_that_extends_a_built_in_service_is_not_taken_for_it(program):
 @pytest.mark.parametrize("key", ["PRIMARY KEY", ""])
 def test_guide_gets_deleted_rows_back_and_keeps_later_writes(tmp_path, key):
     """The mistake ends a long transaction, which also changes a row. Without a key, two lost rows are equal."""
-    page, database, nodes = guide("recovery"), SqlDatabase(), free_addresses(1)
+    page, database, nodes = guide("backup"), SqlDatabase(), free_addresses(1)
     with (
         Node(1, nodes, machine=database, data_dir="data", settings=QUICK),
         closing(database.connect(timeout=HANG_S)) as db,

@@ -28,7 +28,6 @@ from tests.machinery.pages import block, guide
 pytestmark = pytest.mark.slow
 
 BACKUP: Final = guide("backup")
-RECOVERY: Final = guide("recovery")
 MEMBERS: Final = guide("members")
 RESTART: Final = (DEPLOY / "host/restart-web").read_text()
 PREPARE: Final = "".join(re.findall(r"^(?:set -a;|export|\.) .*\n", RESTART, re.MULTILINE))
@@ -283,9 +282,9 @@ def test_documented_restore_and_recovery(hosts: dict[int, Host]) -> None:
     hosts[2].run(READY)
     hosts[1].lose_disk()
     hosts[3].run("systemctl stop web")
-    assert "its log ends at" in hosts[2].run(block(RECOVERY, "sh", "stop web\ntotora recover"))
+    assert "its log ends at" in hosts[2].run(block(BACKUP, "sh", "stop web\ntotora recover"))
     assert "all checksums match" in hosts[2].run(block(guide("troubleshooting"), "sh", "totora verify"))
-    hosts[2].run(block(RECOVERY, "sh", "before-recovery"))
-    hosts[3].run(block(RECOVERY, "sh", "old-cluster"))
+    hosts[2].run(block(BACKUP, "sh", "before-recovery"))
+    hosts[3].run(block(BACKUP, "sh", "old-cluster"))
     add_others(2)
     assert hosts[1].visit() == 3

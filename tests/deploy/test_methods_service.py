@@ -21,7 +21,7 @@ from totora.types import format_address
 
 pytestmark = pytest.mark.slow
 
-BACKUP, RECOVERY = guide("backup"), guide("recovery")
+BACKUP = guide("backup")
 STORE = block(guide("sqlite"), "python", "class Library").partition("\nwith service.testing")[0]
 WEB = "from fastapi import FastAPI\nimport store\napp = FastAPI()\n" + re.sub(
     r" +assert .*\n", "", block(PAGE, "py", '@app.get("/healthz")')
@@ -147,13 +147,13 @@ def test_deleted_rows_come_back(site):
     site.hosts.totora("""sql --objects store:service --write "DELETE FROM books WHERE title = 'Sanditon'" """)
     site.add("Later")
     expected = sorted([*site.titles(), "Sanditon"])
-    found = site.on(1, block(RECOVERY, "sh", "totora log"))
+    found = site.on(1, block(BACKUP, "sh", "totora log"))
     index = json.loads(found.splitlines()[-1])["index"]
     steps = [
-        block(RECOVERY, "sh", "PYTHONPATH"),
-        block(RECOVERY, "sh", "--at 1203").replace("1203", str(index - 1)).replace("1204", str(index)),
-        block(RECOVERY, "sh", "rows.sql").replace("bookings", "books"),
-        inline(RECOVERY, "foreign_key_check"),
+        block(BACKUP, "sh", "PYTHONPATH"),
+        block(BACKUP, "sh", "--at 1203").replace("1203", str(index - 1)).replace("1204", str(index)),
+        block(BACKUP, "sh", "rows.sql").replace("bookings", "books"),
+        inline(BACKUP, "foreign_key_check"),
     ]
     site.on(1, "\n".join(steps))
     assert sorted(site.titles()) == expected
@@ -173,11 +173,11 @@ def test_backup_is_restored(site):
 def test_one_node_recovers_after_the_loss_of_the_majority(site):
     expected = site.settled_titles()
     for id in IDS:
-        assert "its log ends at" in site.on(id, block(RECOVERY, "sh", "stop web\ntotora recover"))
-    site.on(1, block(RECOVERY, "sh", "before-recovery"))
+        assert "its log ends at" in site.on(id, block(BACKUP, "sh", "stop web\ntotora recover"))
+    site.on(1, block(BACKUP, "sh", "before-recovery"))
     for id in 2, 3:
-        site.on(id, block(RECOVERY, "sh", "old-cluster"))
-    site.finish_restore(inline(RECOVERY, "finalize"))
+        site.on(id, block(BACKUP, "sh", "old-cluster"))
+    site.finish_restore(inline(BACKUP, "finalize"))
     assert site.titles() == expected
 
 
@@ -185,7 +185,7 @@ def test_database_is_restored_without_its_log(site):
     expected = site.settled_titles()
     for id in IDS:
         site.on(id, block(BACKUP, "sh", "before-restore").replace("before-restore-$(date +%s)", "old"))
-    check = block(RECOVERY, "sh", "PYTHONPATH") + block(RECOVERY, "sh", "state.sqlite").strip()
+    check = block(BACKUP, "sh", "PYTHONPATH") + block(BACKUP, "sh", "state.sqlite").strip()
     check = check.replace("old/", "/var/lib/totora/old/")
     site.on(1, check)
     site.on(1, f"{check} --write")

@@ -9,7 +9,7 @@ from tests.machinery.headings import FENCE, anchors
 from tests.machinery.pages import ROOT
 
 DOCS = ROOT / "docs"
-READ_WHEN_NEEDED = "windows", "docker", "discovery", "members", "sqlite-files"
+READ_WHEN_NEEDED = "platforms", "docker", "discovery", "members"
 """The pages of "Start" and "Deploy and operate" that only some users need, or only later."""
 
 

@@ -25,7 +25,7 @@ with service.testing():
 
 
 def test_bundled_program_runs_a_node(tmp_path):
-    option = re.search(r"\| PyInstaller .*`(--.*?)`", (ROOT / "docs/reference/platforms.md").read_text())[1]
+    option = re.search(r"\| PyInstaller .*`(--.*?)`", (ROOT / "docs/guide/platforms.md").read_text())[1]
     (tmp_path / "program.py").write_text(PROGRAM)
     command = [f"{AGENTS}/pyinstaller", *option.split(), "program.py"]
     with running(command, tmp_path, PYINSTALLER_CONFIG_DIR=str(tmp_path)) as bundler:
