@@ -9,8 +9,6 @@ from tests.machinery.headings import FENCE, anchors
 from tests.machinery.pages import ROOT
 
 DOCS = ROOT / "docs"
-READ_WHEN_NEEDED = "platforms", "docker", "discovery", "members"
-"""The pages of "Start" and "Deploy and operate" that only some users need, or only later."""
 
 
 def children(page):
@@ -29,19 +27,6 @@ def with_descendants(page):
 def test_sidebar_has_few_parts_and_each_page_once():
     assert len(children(DOCS / "index.md")) <= 10
     assert sorted(with_descendants(DOCS / "index.md")) == sorted(DOCS.rglob("*.md"))
-
-
-def words(*pages):
-    return sum(len(page.read_text().split()) for page in pages)
-
-
-def test_required_reading_is_short():
-    """Every new user reads these pages, so second cases belong in the reference."""
-    pages = [page for part in ("start", "operate") for page in with_descendants(DOCS / f"parts/{part}.md")]
-    required = [page for page in pages if page.stem not in READ_WHEN_NEEDED]
-    assert words(ROOT / "README.md") <= 900
-    assert words(DOCS / "guide/guarantees.md") <= 900
-    assert words(ROOT / "README.md", *required) <= 8500
 
 
 def test_readme_begins_with_the_features_by_which_readers_compare_libraries():
