@@ -1,7 +1,7 @@
 """`judge`: decides from answers and statuses alone whether a run with restarts and edits has kept the promises.
 
 A logged warning excuses nothing here. Wrong data is accepted only if `totora status --check` keeps failing, or in a case
-that the last table in docs/design/divergence.md names.
+that docs/design/divergence.md names under "Replays" or in its last table.
 """
 
 from contextlib import suppress

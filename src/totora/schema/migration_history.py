@@ -1,4 +1,4 @@
-"""`MigrationHistory`: which migrations have run on some data (docs/design/rules.md#which-migrations-have-run).
+"""`MigrationHistory`: which migrations have run on some data (docs/appendix/design/stored-types.md#which-migrations-have-run).
 
 A release agrees with a history if, in the versions that are in force, it has exactly the migrations that have run. It
 may lack those up to its `Baseline`. `skipped` and `lacked` name the differences, and `agrees_with` finds them in a

@@ -1,4 +1,4 @@
-"""A version does not rise while the members declare it differently (docs/design/divergence.md#the-same-release)."""
+"""A version does not rise while the members declare it differently (docs/design/rules.md#before-a-version-rises)."""
 
 import pytest
 

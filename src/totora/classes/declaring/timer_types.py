@@ -1,4 +1,4 @@
-"""`TimerTypes`: the schema with which the leader encoded the call of each timer (docs/design/schemas.md).
+"""`TimerTypes`: the schema with which the leader encoded the call of each timer (docs/appendix/design/stored-types.md).
 
 IDs rise, so one record covers all timers that a release sets for a command.
 

@@ -1,4 +1,4 @@
-"""What differs while the leader executes commands, and the log has no catalog yet (docs/design/schemas.md).
+"""What differs while the leader executes commands, and the log has no catalog yet (docs/appendix/design/stored-types.md).
 
 A catalog lists the objects, commands and types of the program.
 

@@ -1,6 +1,6 @@
 """`HiddenFields`: preserves stored fields that the release of the leader or of a command's caller does not declare.
 
-Without this, a command would reset such fields whenever it writes a row during a deploy (docs/design/schemas.md).
+Without this, a command would reset such fields whenever it writes a row during a deploy (docs/appendix/design/stored-types.md).
 
 Their values stay with the record that was read, wherever the command stores it. A new record under an existing key or
 attribute takes the values of the record that it replaces. A deletion removes them. If the command has read or

@@ -1,4 +1,4 @@
-"""Compares the items of a list, tuple or set with those that it had before a command (docs/design/schemas.md).
+"""Compares the items of a list, tuple or set with those that it had before a command (docs/appendix/design/stored-types.md).
 
 Items have no keys, so nothing says which former item a new record replaces. Suppose that a list loses an item with a
 value in a field that one release does not declare, and gets a new record without such a value. The new record may be an

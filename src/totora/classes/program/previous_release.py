@@ -1,6 +1,6 @@
 """`PreviousRelease`: what the release of the version in force can read, while this program has a later version.
 
-Commands, imports, the status and `check_upgrade` all ask here (docs/design/schemas.md#until-a-version-is-in-force).
+Commands, imports, the status and `check_upgrade` all ask here (docs/appendix/design/stored-types.md#until-a-version-is-in-force).
 
 If every node executes a command, a refusal must not depend on what a node has run before. So only marks such as
 `added=` can cause it. A plain class cannot refuse anything, and the values of a `Dict` count as unchecked. In

@@ -1,4 +1,4 @@
-"""State machine of the jobs that wait for a worker with another release (docs/design/schemas.md#calls-between-releases).
+"""State machine of the jobs that wait for a worker with another release (docs/appendix/design/stored-types.md).
 
 They are a separate object because earlier releases do not know them (`version_numbers`).
 

@@ -1,4 +1,7 @@
-"""`Reading`: gives a stored value the meaning that it had for the releases that wrote it (docs/design/schemas.md)."""
+"""`Reading`: gives a stored value the meaning that it had for the releases that wrote it.
+
+See docs/appendix/design/stored-types.md.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`EqualRows`: the attributes whose rows have the same bytes on all replicas (docs/design/divergence.md#checksums-of-bytes).
+"""`EqualRows`: the attributes whose rows have the same bytes on all replicas (docs/appendix/design/plain-snapshots.md#checksums).
 
 Once the log has a catalog, which lists the program's objects, one more checksum covers the names of all rows and
 events, so that none can be missing on one side.

@@ -1,6 +1,6 @@
 """`CallOrder`: chooses the proposals that the leader executes next. No other module decides that.
 
-Clients take turns (docs/appendix/design/execution.md). Each client that has waiting proposals is in one of three places:
+Clients take turns (docs/design/sqlite-methods.md#overload). Each client that has waiting proposals is in one of three places:
 
     in line -> take_group -> chosen -> end_group -> in line, paused, or forgotten
     paused -> resume -> in line;  paused -> take_absent -> forgotten
