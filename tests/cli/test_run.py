@@ -304,7 +304,7 @@ def test_dev_ends_if_the_node_cannot_start():
 def test_readme_moves_an_application():
     page = (ROOT / "README.md").read_text()
     Path("visits.py").write_text(block(page, "py", "visits.py"))
-    command = block(page, "sh", "totora run").splitlines()[-1].replace("python", sys.executable)
+    command = block(page, "sh", "visits.py").splitlines()[-1].replace("python", sys.executable)
     for expected in "1\n", "2\n":
         ended = totora(*shlex.split(command)[1:])
         assert (ended.code, ended.out) == (0, expected), ended

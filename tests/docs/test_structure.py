@@ -9,6 +9,9 @@ from tests.machinery.headings import FENCE, anchors
 from tests.machinery.pages import ROOT
 
 DOCS = ROOT / "docs"
+README = (ROOT / "README.md").read_text()
+RAFT_TERMS = "linearizable", "snapshot", "membership", "TLS", "rolling upgrade", "simulator"
+"""Experts compare libraries by these features, but they tell a newcomer nothing."""
 
 
 def children(page):
@@ -24,15 +27,33 @@ def with_descendants(page):
         yield from with_descendants(child)
 
 
-def test_sidebar_has_few_parts_and_each_page_once():
-    assert len(children(DOCS / "index.md")) <= 10
+def test_sidebar_has_its_parts_and_each_page_once():
+    parts = [page.stem for page in children(DOCS / "index.md")]
+    assert parts == ["start", "sqlite", "log", "operate", "reference", "about", "internals", "appendix"]
     assert sorted(with_descendants(DOCS / "index.md")) == sorted(DOCS.rglob("*.md"))
 
 
-def test_readme_begins_with_the_features_by_which_readers_compare_libraries():
-    first_screen = " ".join((ROOT / "README.md").read_text().split("\n## ")[0].split())
-    terms = "linearizable", "snapshot", "membership", "TLS", "rolling upgrade", "simulator"
-    assert [term for term in terms if term not in first_screen] == []
+def test_readme_begins_with_two_commands_one_example_and_three_choices():
+    first_screen = README.split("\n## ")[0]
+    purpose = first_screen.split("\n\n")[1]
+    assert "survives the loss of a host" in purpose
+    assert [term for term in RAFT_TERMS if term in first_screen] == []
+
+    prose = FENCE.sub("", first_screen)
+    assert re.findall(r"^    (\w+ \w+)", prose, re.MULTILINE) == ["pip install", "totora demo"]
+    assert re.findall(r"^```(\w+)", first_screen, re.MULTILINE) == ["python"]
+    assert first_screen.partition("```python")[0].count("\n") < 20, "the example must be seen at once"
+
+    choices = re.findall(r"^\* \*\*(.+?)\*\*", first_screen.rpartition("```")[2], re.MULTILINE)
+    assert choices == ["An existing application", "A new service", "A log or a state machine"]
+    assert re.findall(r"^## (.+)", README, re.MULTILINE)[:3] == choices
+    assert first_screen.count("\n") < 50
+
+
+def test_readme_keeps_the_features_limits_and_figures_further_down():
+    rest = " ".join(README.partition("\n## ")[2].split())
+    wanted = *RAFT_TERMS, "## Limits", "<!-- bench: headline -->", "(docs/guide/raft-by-watching.md)"
+    assert [each for each in wanted if each not in rest] == []
 
 
 def test_no_section_is_only_a_link():
