@@ -1,4 +1,4 @@
-"""What is special about pydantic models (docs/appendix/reference/types.md). The tests over all kinds of records have the rest."""
+"""What is special about pydantic models (docs/reference/types.md). The tests over all kinds of records have the rest."""
 
 import enum
 import subprocess
