@@ -114,7 +114,7 @@ def test_undecided_history_fails(monkeypatch: pytest.MonkeyPatch) -> None:
         ('{"client":0}', "line 2: Object missing required field `op`"),
         (json.dumps(op("steal", 1, 1, 2)), "line 2: Invalid enum value 'steal'"),
         (json.dumps(op("put", 1, 2, 1)), "line 2: it returns at 1000000, before its call at 2000000"),
-        ("\xff\x00", "line 2: "),
+        ("\xff\x00", "line 2 is not UTF-8"),
     ],
 )
 def test_invalid_line_exits_with_2(line: str, expected: str, tmp_path: Path) -> None:

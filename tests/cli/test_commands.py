@@ -102,7 +102,11 @@ def test_append_longest_line(cluster: Cluster) -> None:
     ("bad", "expected"),
     [
         (b"x" * (LARGEST + 1), "line 301 is longer than 1,048,576 bytes"),
-        (b"abc\xff\xfe", "line 301 is not UTF-8: byte 4 of it is 0xff"),
+        (b"abc\xff\xfe", "line 301 is not UTF-8: byte 4 of it is 0xff, so save the text as UTF-8"),
+        (
+            "a".encode("utf-16-le"),
+            "line 301 has a null character: remove it, or save the text as UTF-8 if it is UTF-16",
+        ),
     ],
 )
 def test_append_stops_at_invalid_line(cluster: Cluster, tmp_path: Path, bad: bytes, expected: str) -> None:

@@ -126,7 +126,7 @@ def test_short_input(folder: Path, tmp_path_factory: pytest.TempPathFactory, tex
     ("data", "expected"),
     [
         (b"", "it holds no line"),
-        (b"a\n\xff", "line 2 is not UTF-8: byte 1 of it is 0xff"),
+        (b"a\n\xff", "line 2 is not UTF-8: byte 1 of it is 0xff, so save the text as UTF-8"),
         (b"a\n" + b"x" * ((1 << 20) + 1), "line 2 is longer than 1,048,576 bytes"),
     ],
 )

@@ -86,14 +86,13 @@ def test_file_replaces_flags_and_variables():
     [
         FILE.encode(),
         FILE.encode("utf-8-sig"),
-        FILE.encode("utf-16"),
         FILE.encode("cp1252"),
         FILE.replace("\n", " \r\n").encode(),
         FILE.replace(": ", ":\t").encode(),
         FILE.replace("name:", "Name:").encode(),
         f"---\n{FILE}---\n".encode(),
     ],
-    ids=["plain", "bom", "utf-16", "windows", "crlf", "tabs", "case", "documents"],
+    ids=["plain", "bom", "windows", "crlf", "tabs", "case", "documents"],
 )
 def test_file_is_read_as_people_save_it(data):
     Path("a.yml").write_bytes(data)
@@ -118,7 +117,9 @@ def test_file_is_read_as_people_save_it(data):
         (b"name: !!python/name:os.system", "not valid YAML"),
         (b"peer-transport-security: true", "peer-transport-security in a.yml needs lines"),
         (b"data-dir: Z\xfcrich", "save the file as UTF-8"),
-        (b"\0\1", "not valid YAML"),
+        (b"\1", "not valid YAML"),
+        ("name: a".encode("utf-16"), "save the file as UTF-8"),
+        ("name: a".encode("utf-16-le"), "save the file as UTF-8"),
         pytest.param(b"- " * 2_000, "not valid YAML", id="deep"),
         pytest.param(b"#" * 300_000, "more than 262,144 bytes", id="large"),
         (b"client-transport-security: {allowed-cn: [a]}", "allowed-cn in a.yml is not supported"),

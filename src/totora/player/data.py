@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any, Final, TypeVar
 
+from ..text_input import json_text
 from ..trace.records import BatchRef, Crashed, Header, ServerState, Started, Step, load_record
 from .captions import CAPTIONS
 from .cases import Labels, case_of
@@ -203,9 +204,9 @@ def page_data(
     for number, line in enumerate(lines, start=1):
         for remark in before_line.pop(number, ()):
             builder.add_event(*remark)
-        if not line.strip():
+        if not (text := json_text(line, number)).strip():
             continue
-        if isinstance(record := load_record(line), Header):
+        if isinstance(record := load_record(text), Header):
             builder.begin(record)
         else:
             builder.add_record(record)

@@ -3,7 +3,6 @@
 import json
 import math
 import sqlite3
-import sys
 import tracemalloc
 from contextlib import closing
 from dataclasses import dataclass
@@ -93,8 +92,6 @@ def test_failed_export_leaves_the_earlier_file(file, monkeypatch):
         journal.unlink()
         monkeypatch.setattr(LineFormat, "decoded", fail)
         assert "another type" in shop.run("export", "--sqlite", file, "--force", code=1).stderr
-        monkeypatch.setitem(sys.modules, "sqlite3", None)
-        assert "without the module" in shop.run("export", "--sqlite", file, "--force", code=1).stderr
     assert (file.read_text(), list(file.parent.iterdir())) == ("earlier", [file])
 
 

@@ -59,7 +59,7 @@ def verify(data_dir: Path, as_json: bool) -> None:
 def _sqlite_damages(data_dir: Path) -> Iterator[StorageError]:
     if not (file := data_dir / MACHINE_DIRECTORY / "state.sqlite").is_file():
         return
-    # This import is local, so that directories without a SQLite file can be verified without the module sqlite3.
+    # This import is local, so that directories without a SQLite file are verified sooner.
     from ...sqlite.running.damage import damage_of_stopped
 
     if (damage := damage_of_stopped(file)) is not None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import json
 from collections.abc import Iterator
 from contextlib import suppress
@@ -127,9 +126,10 @@ def _load(file: Path) -> object:
         raise Unusable(f"cannot read {file}: {error.strerror}") from error
     if len(data) > FILE_BYTES_MAX:
         raise Unusable(f"{file} has more than {FILE_BYTES_MAX:,} bytes: give the configuration file of etcd")
-    encoding = "utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
     # Invalid bytes are replaced and not refused, because the comments in the file may have another encoding.
-    text = data.decode(encoding, "replace")
+    text = data.decode("utf-8-sig", "replace")
+    if "\0" in text:
+        raise Unusable(f"{file} has a null character, as text in UTF-16 does: save the file as UTF-8")
     # Try JSON first, because PyYAML refuses or changes some characters that JSON allows in text.
     with suppress(ValueError, RecursionError):
         return json.loads(text, parse_int=str, parse_float=str, parse_constant=str)
