@@ -55,7 +55,6 @@ class MainFigures(NamedTuple):
     log: Comparison
     failover: Comparison
     sqlite_shop: Comparison
-    shop: Comparison
 
 
 def _compare(title: str, case: Case, field: str, systems: Sequence[str], **where: object) -> Comparison:
@@ -71,7 +70,6 @@ def main_figures(results: Results) -> MainFigures:
         _compare("Log entries per second", results["compare"], "per_s", ("totora", *LIBRARIES), load=BUSY),
         _compare("Failover after kill -9, ms", results["failover"], "failover_ms", servers),
         _compare("Shop on SQLite, calls/s", results["sqlite_shop"], "per_s", on_sqlite, call="mix"),
-        _compare("Shop on classes, calls/s", results["shop"], "per_s", ("dataclasses", *RIVALS), call="mix"),
     )
 
 
@@ -141,17 +139,11 @@ def _items(*sentences: str) -> str:
 
 def opening(results: Results) -> str:
     """The chart, and a sentence for each main figure."""
-    log, failover, sqlite, shop = main_figures(results)
+    log, failover, shop = main_figures(results)
     items = _items(
         _log(results, "[The log](#the-log)", log.verdict()),
         _sentence(failover.own, "[Failover](#failover) after `kill -9`", "takes {} ms", failover.verdict()),
-        _sentence(sqlite.own, "[A shop on SQLite](#the-shop-on-sqlite)", MIX, _other_databases(sqlite)),
-        _sentence(
-            shop.own,
-            "In a separate run, [the shop on transactional classes](#the-shop-on-transactional-classes)",
-            MIX,
-            _other_databases(shop),
-        ),
+        _sentence(shop.own, "[A shop on SQLite](#the-shop-on-sqlite)", MIX, _other_databases(shop)),
     )
     image = "![A bar chart of the comparisons in the following list](performance.svg)"
     warning = [with_trial_warning(results, "")] if results.is_trial else []
@@ -168,7 +160,7 @@ def _about(samples: Samples, subject: str, text: str) -> str:
 
 def headline(results: Results) -> str:
     """The rounded figures for the README. Each rate stands beside a less favourable case, or beside PostgreSQL's."""
-    log, failover, shop, _ = main_figures(results)
+    log, failover, shop = main_figures(results)
     busy = _about(log.own, "The log", "commits {} small entries per second, with 1,024 in flight")
     single_rate = results["compare"].samples("per_s", system="totora", load=ONE_CALLER)
     single = _about(single_rate, "A single caller", "commits {}")
