@@ -20,14 +20,13 @@ import pytest
 
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import TOTORA, environment
-from tests.deploy.page import DEPLOY, FOR_ALL, unit_command
+from tests.deploy.page import BACKUP, DEPLOY, FOR_ALL, ON_HOSTS, unit_command
 from tests.frameworks.recipe import COUNTING_STATE
 from tests.machinery.hosts import IDS, Network, done
 from tests.machinery.pages import block, guide
 
 pytestmark = pytest.mark.slow
 
-BACKUP: Final = guide("backup")
 MEMBERS: Final = guide("members")
 RESTART: Final = (DEPLOY / "host/restart-web").read_text()
 PREPARE: Final = "".join(re.findall(r"^(?:set -a;|export|\.) .*\n", RESTART, re.MULTILINE))
@@ -243,7 +242,7 @@ def test_documented_changes_of_members(hosts: dict[int, Host], tmp_path: Path) -
     hosts[2].run(f"{READY} --live")
     for words, voters in (
         ("members replace", [1, 3, 4]),
-        ("members remove", [1, 3]),
+        ("members remove 4", [1, 3]),
         ("members add 4 10.0.0.4:7000\n", [1, 3, 4]),
         ("members add 4 10.0.0.4:7000 --if-needed", [1, 3, 4]),
     ):
@@ -258,7 +257,7 @@ def test_documented_restore_and_recovery(hosts: dict[int, Host]) -> None:
         hosts[first].start()  # `test_methods_service.py` runs the step that migrates first.
         hosts[first].run(READY)
         for id in set(IDS) - {first}:
-            start, add = block(BACKUP, "sh", "members add").splitlines()
+            start, add = block(ON_HOSTS, "sh", "members add").splitlines()
             hosts[id].run(f"{start}\n{READY} --live")
             hosts[first].run(add.replace("2", str(id)))
         assert hosts[first].voters() == list(IDS)
@@ -266,7 +265,7 @@ def test_documented_restore_and_recovery(hosts: dict[int, Host]) -> None:
     hosts[1].run(block(BACKUP, "sh", "totora backup monday"))
     assert hosts[1].visit() == 2
     for host in hosts.values():
-        host.run(block(BACKUP, "sh", "before-restore"))
+        host.run(block(ON_HOSTS, "sh", "before-restore"))
     for id in 2, 3:
         hosts[id].start()  # Both hosts reboot in the middle of the procedure.
     eventually_in_thread(
@@ -275,16 +274,16 @@ def test_documented_restore_and_recovery(hosts: dict[int, Host]) -> None:
     )
     for id in 2, 3:
         hosts[id].stop()
-    hosts[1].run(block(BACKUP, "sh", "totora restore monday"))
+    hosts[1].run(block(ON_HOSTS, "sh", "totora restore monday"))
     add_others(1)
     assert hosts[3].visit() == 2, "the visit after the backup is lost"
 
     hosts[2].run(READY)
     hosts[1].lose_disk()
     hosts[3].run("systemctl stop web")
-    assert "its log ends at" in hosts[2].run(block(BACKUP, "sh", "stop web\ntotora recover"))
+    assert "its log ends at" in hosts[2].run(block(ON_HOSTS, "sh", "stop web\ntotora recover"))
     assert "all checksums match" in hosts[2].run(block(guide("troubleshooting"), "sh", "totora verify"))
-    hosts[2].run(block(BACKUP, "sh", "before-recovery"))
-    hosts[3].run(block(BACKUP, "sh", "old-cluster"))
+    hosts[2].run(block(ON_HOSTS, "sh", "before-recovery"))
+    hosts[3].run(block(ON_HOSTS, "sh", "old-cluster"))
     add_others(2)
     assert hosts[1].visit() == 3

@@ -13,7 +13,7 @@ import pytest
 import yaml
 
 from support.ports import free_addresses
-from tests.deploy.page import DEPLOY, NEXT_PAGE, PAGE
+from tests.deploy.page import BACKUP, DEPLOY, NEXT_PAGE, ON_HOSTS, PAGE
 from tests.deploy.running_hosts import RunningHosts
 from tests.machinery.hosts import IDS
 from tests.machinery.pages import block, guide
@@ -21,7 +21,6 @@ from totora.types import format_address
 
 pytestmark = pytest.mark.slow
 
-BACKUP = guide("backup")
 STORE = block(guide("sqlite"), "python", "class Library").partition("\nwith service.testing")[0]
 WEB = "from fastapi import FastAPI\nimport store\napp = FastAPI()\n" + re.sub(
     r" +assert .*\n", "", block(PAGE, "py", '@app.get("/healthz")')
@@ -70,10 +69,10 @@ class Site:
 
     def finish_restore(self, migrate=""):
         """Do the steps of a restore that follow the creation of the first node's directory."""
-        self.on(1, f"MIGRATE={shlex.quote(migrate)}\n" + block(BACKUP, "sh", "MIGRATE"))
+        self.on(1, f"MIGRATE={shlex.quote(migrate)}\n" + block(ON_HOSTS, "sh", "MIGRATE"))
         self.hosts.run(". ./common.sh; wait_until_ready 1")
         for id in 2, 3:
-            self.on(id, block(BACKUP, "sh", "members add").replace("2 10.0.0.2", f"{id} 10.0.0.{id}"))
+            self.on(id, block(ON_HOSTS, "sh", "members add").replace("2 10.0.0.2", f"{id} 10.0.0.{id}"))
         self.hosts.run(". ./common.sh; wait_until_ready $IDS")
 
 
@@ -164,8 +163,8 @@ def test_backup_is_restored(site):
     site.on(1, block(BACKUP, "sh", "totora backup monday"))
     site.add("Lost")
     for id in IDS:
-        site.on(id, block(BACKUP, "sh", "before-restore"))
-    site.on(1, block(BACKUP, "sh", "totora restore monday"))
+        site.on(id, block(ON_HOSTS, "sh", "before-restore"))
+    site.on(1, block(ON_HOSTS, "sh", "totora restore monday"))
     site.finish_restore()
     assert site.titles() == expected
 
@@ -173,20 +172,22 @@ def test_backup_is_restored(site):
 def test_one_node_recovers_after_the_loss_of_the_majority(site):
     expected = site.settled_titles()
     for id in IDS:
-        assert "its log ends at" in site.on(id, block(BACKUP, "sh", "stop web\ntotora recover"))
-    site.on(1, block(BACKUP, "sh", "before-recovery"))
+        assert "its log ends at" in site.on(id, block(ON_HOSTS, "sh", "stop web\ntotora recover"))
+    site.on(1, block(ON_HOSTS, "sh", "before-recovery"))
     for id in 2, 3:
-        site.on(id, block(BACKUP, "sh", "old-cluster"))
-    site.finish_restore(inline(BACKUP, "finalize"))
+        site.on(id, block(ON_HOSTS, "sh", "old-cluster"))
+    site.finish_restore(inline(ON_HOSTS, "finalize"))
     assert site.titles() == expected
 
 
 def test_database_is_restored_without_its_log(site):
     expected = site.settled_titles()
     for id in IDS:
-        site.on(id, block(BACKUP, "sh", "before-restore").replace("before-restore-$(date +%s)", "old"))
+        site.on(id, block(ON_HOSTS, "sh", "before-restore").replace("before-restore-$(date +%s)", "old"))
     check = block(BACKUP, "sh", "PYTHONPATH") + block(BACKUP, "sh", "state.sqlite").strip()
-    check = check.replace("old/", "/var/lib/totora/old/")
+    check = check.replace("old/", "/var/lib/totora/old/").replace(
+        "--data data", "--data /var/lib/totora/data"
+    )
     site.on(1, check)
     site.on(1, f"{check} --write")
     site.finish_restore()
@@ -195,8 +196,8 @@ def test_database_is_restored_without_its_log(site):
 
 def test_backup_from_before_a_migration_gets_that_migration(site):
     for id in IDS:
-        site.on(id, block(BACKUP, "sh", "before-restore"))
-    site.on(1, block(BACKUP, "sh", "totora restore monday").replace("monday", "before-migration"))
+        site.on(id, block(ON_HOSTS, "sh", "before-restore"))
+    site.on(1, block(ON_HOSTS, "sh", "totora restore monday").replace("monday", "before-migration"))
     site.finish_restore()
     assert site.titles() == ["Persuasion"]
     site.hosts.totora("sql --timeout 60 --objects store:service 'SELECT day FROM cron_runs'")

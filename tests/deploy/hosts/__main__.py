@@ -9,7 +9,7 @@ from tests.deploy.hosts.load import WAIT_S, Load
 from tests.deploy.hosts.machines import DESK, IDS, Reader, hosts, is_ready, leader, on, say
 from tests.deploy.hosts.projects import PROJECTS
 from tests.deploy.hosts.steps import BACKUPS, create_old_server, expect_local_reads
-from tests.deploy.page import COMMANDS, NEXT_PAGE
+from tests.deploy.page import COMMANDS, NEXT_PAGE, ON_HOSTS
 from tests.machinery.pages import block, guide
 
 FOR_TEST = """
@@ -211,7 +211,7 @@ def deploy_without_host_1(reader, project, load):
 
 def restore_across_a_migration(reader, load):
     def follow(id, words):
-        commands = block(guide("backup"), "sh", words).replace("2 10.0.0.2", f"{id} 10.0.0.{id}")
+        commands = block(ON_HOSTS, "sh", words).replace("2 10.0.0.2", f"{id} 10.0.0.{id}")
         on(id, f". /etc/profile.d/totora.sh\n{commands}")
 
     say("restoring the first backup")
@@ -219,7 +219,7 @@ def restore_across_a_migration(reader, load):
     for id in IDS:
         follow(id, "before-restore")
     on(1, "ln -sfT /srv/releases/1 /srv/shop")  # As after a deploy that has skipped it.
-    reader.type(block(guide("backup"), "sh", "upload.sh").strip())
+    reader.type(block(ON_HOSTS, "sh", "upload.sh").strip())
     follow(1, "totora restore monday")
     assert not is_ready(1), "the backup lacks a column, so the site must not run yet"
     follow(1, "MIGRATE")
