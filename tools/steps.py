@@ -7,6 +7,9 @@ its variables. Every step runs even if an earlier one fails, because a second at
 
 Each step gets the variable JOURNAL, a file in which pytest notes the result of each test. A step that does not
 write this file is repeated as a whole, until it has passed.
+
+The check that no test leaves anything behind runs at the end of an attempt, so it misses the tests of an
+interrupted one. If it fails, the next attempt repeats all tests of that worker.
 """
 
 from __future__ import annotations

@@ -1,10 +1,9 @@
 """`conflicts`: decides whether a release can use the data of a log, given its differences from that log.
 
 A node checks this before it sends anything, and whenever the types in the log change (docs/appendix/design/stored-types.md).
-The log
-takes precedence over the types in the file `IDENTITY`, so that a start with a wrong release can be corrected. Stored
-values are decoded only if the types cannot decide: for a narrower type that waits for its version, for a change from
-`int` to `float`, and if the decoding code differs from the leader's.
+The log takes precedence over the types in the file `IDENTITY`, so that a start with a wrong release can be corrected.
+Stored values are decoded only if the types cannot decide: for a narrower type that waits for its version, for a change
+from `int` to `float`, and if the decoding code differs from the leader's.
 
 A running node with a conflict starts an election only if all connected voters have older logs, or after two election
 timeouts without a leader. It then replicates its log, and transfers the leadership.
