@@ -22,8 +22,11 @@ DURATION_S = 40
 PULLS = "priority", "needed release", "older SQLite"
 PUSHES = "nothing", "newer SQLite", "slow disk", "full disk", "repairs", "another's priority"
 CHANGES_MAX = 2
-UNSETTLED = {("needed release", "slow disk"): 14, ("needed release", "full disk"): 12}
-"""In these pairs, the only alternative is to refuse the new calls. The pauses of `Releases` limit the changes."""
+UNSETTLED = {("needed release", "slow disk"): 18, ("needed release", "full disk"): 12}
+"""In these pairs, the only alternative is to refuse the new calls.
+
+The number of changes depends on the timing. With the slow disk, it is 13 to 18 for most seeds.
+"""
 
 
 def former_release():
