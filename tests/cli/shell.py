@@ -28,11 +28,7 @@ TOTORA: Final = (sys.executable, *MODULE)
 
 def environment(**more: str) -> dict[str, str]:
     """Return the environment of this process without variables that change the behaviour of commands."""
-    ours = {
-        name: value
-        for name, value in os.environ.items()
-        if not name.startswith("TOTORA_") or name == "TOTORA_TEST_RUN"
-    }
+    ours = {name: value for name, value in os.environ.items() if not name.startswith("TOTORA_")}
     for name in ("NO_COLOR", "COLUMNS", "LINES", "PYTHONUNBUFFERED", "TERM"):
         ours.pop(name, None)
     return ours | more

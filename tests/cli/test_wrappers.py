@@ -63,7 +63,7 @@ UNUSUAL_VARIABLES = {
 @contextmanager
 def called(command, environ=None, streams=None, **state):
     """Start a command in a new session, from a caller with this state."""
-    variables = {b"PATH": b"/missing:bin:/usr/bin:/bin", b"TOTORA_TEST_RUN": os.environb[b"TOTORA_TEST_RUN"]}
+    variables = {b"PATH": b"/missing:bin:/usr/bin:/bin"}
     words = [*CALLER, repr({"environ": variables | (environ or {}), **state}), *command]
     with open("input") as given, open("output", "w") as output, open("errors", "w") as errors:
         stdin, stdout, stderr = streams or (given, output, errors)
