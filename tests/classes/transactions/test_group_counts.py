@@ -57,6 +57,7 @@ def test_calls_for_a_single_command(single):
         "state/replica/",
         "state/apply/migration.py",
         "state/apply/parked.py",
+        "state/apply/query.py",
         "state/apply/call_gate.py",
         "state/apply/query_scheduler.py",
         "state/apply/query_runner.py",

@@ -24,6 +24,7 @@ _CALLS_CALLBACKS: Final = (
 """The modules that pass a result on to the user's callbacks, while the applier is still on the stack."""
 
 _RUNS_ONCE: Final = (
+    "totora.state.apply.query.decoded",
     "totora.state.apply.query_runner.",
     "totora.state.apply.threaded_queries.",
     "totora.state.stored.data.run_query",

@@ -14,7 +14,7 @@
 - `parked`: the queries that raised `NotYet`, until a change may answer them or their deadline passes.
 - `parts`: writes the parts of a snapshot in small pieces.
 - `progress`: what the parts that apply the log share: their `Progress`, and the `Surroundings` of the node.
-- `query_group`: queries of a node's own process that share one read index, one deadline and one place in the queue.
+- `query`: a query that a node has accepted, with its caller, its wait, and the kinds that decide where it runs.
 - `query_runner`: runs the queries of a state machine, one at a time and step by step.
 - `query_scheduler`: decides when the queries of a state machine run, so that neither they nor the commands starve.
 - `query_source`: what queries in threads need from a state.
