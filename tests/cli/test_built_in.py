@@ -17,7 +17,7 @@ from tests.machinery.pages import Terminal, block, guide
 from tests.sqlite.existing import select, totora
 from totora import Node, command
 from totora.cli.commands import totora as group
-from totora.cli.support.served_objects import served_objects
+from totora.cli.etcd.served_objects import served_objects
 from totora.objects import Batteries, Counter
 from totora.sqlite import SqlDatabase
 

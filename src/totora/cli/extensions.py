@@ -52,26 +52,26 @@ class RecordExport(Protocol):
 
 
 def record_export() -> RecordExport:
-    return cast("RecordExport", import_module(".records.exporting", __package__).export_records)
+    return cast("RecordExport", import_module(".classes.records.exporting", __package__).export_records)
 
 
 def log_decoder(objects: Sequence[object] | None) -> LogDecoder:
-    module = import_module(".inspection.objects_log", __package__)
+    module = import_module(".classes.inspection.objects_log", __package__)
     return cast("LogDecoder", module.ObjectsLog(objects))
 
 
 def callees(objects: Sequence[object], whole: object) -> dict[str, Callable[[], Callee]]:
-    module = import_module(".records.methods", __package__)
+    module = import_module(".classes.records.methods", __package__)
     return cast("dict[str, Callable[[], Callee]]", module.callees(objects, whole))
 
 
 def etcd_snapshot(file: Path, *, bump: int, verify: bool) -> EtcdSnapshot:
-    module = import_module(".support.etcd_import", __package__)
+    module = import_module(".etcd.importing", __package__)
     return cast("EtcdSnapshot", module.Imported(file, bump=bump, verify=verify))
 
 
 def etcd_server(
     options: NodeOptions, port: ListenerOptions, objects: Sequence[object]
 ) -> AbstractAsyncContextManager[object]:
-    module = import_module(".support.etcd_server", __package__)
+    module = import_module(".etcd.serving", __package__)
     return cast("AbstractAsyncContextManager[object]", module.etcd_server(options, port, objects))

@@ -6,7 +6,7 @@ from inspect import Parameter, Signature
 
 from totora import Table, Transactional
 from totora.classes.program.records.sources import sources_of
-from totora.cli.records.line_format import Formats
+from totora.cli.classes.records.line_format import Formats
 from totora.cli.support.callee import Callee, arguments_of
 from totora.schema.copies import copied
 from totora.schema.models import encode

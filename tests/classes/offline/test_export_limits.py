@@ -11,7 +11,7 @@ from tests.classes.offline.shop import Account, Running, running, saved
 from totora import Node, Replicated, Settings, Since, Table, Transactional, command
 from totora.classes.program.records.exports import PIECE_BYTES
 from totora.classes.program.records.uploads import Uploads
-from totora.cli.records.line_memory import excess_mib
+from totora.cli.classes.records.line_memory import excess_mib
 from totora.config import ENTRY_BYTES_MAX
 from totora.objects import Counter, Dict
 

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from totora.cli.records import history
+from totora.cli.classes.records import history
 from totora.errors import Compacted
 
 END = 30

@@ -13,7 +13,7 @@ from tests.classes.offline.samples import SAMPLES, Cat
 from tests.classes.offline.shop import running
 from totora import evolved
 from totora.classes.program.records.sources import sources_of
-from totora.cli.records.line_format import Formats
+from totora.cli.classes.records.line_format import Formats
 from totora.cli.support.exits import Failed
 from totora.objects import Dict, Set
 from totora.schema.json_scalars import parse

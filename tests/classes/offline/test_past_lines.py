@@ -19,7 +19,7 @@ from tests.classes.offline.shop import saved
 from tests.cli.in_process import invoke
 from tests.machinery.pages import ROOT
 from totora import Baseline, Context, command, migration
-from totora.cli.records import importing, line_memory
+from totora.cli.classes.records import importing, line_memory
 from totora.objects import Counter
 from totora.offline.points import find_point
 

@@ -19,8 +19,8 @@ import pytest
 from tests.classes.offline.shop import Account, Ledger, running
 from totora import Table, Transactional, command
 from totora.classes.program.records.sources import sources_of
-from totora.cli.records.line_format import Formats, LineFormat
-from totora.cli.records.sqlite_file import sqlite_file
+from totora.cli.classes.records.line_format import Formats, LineFormat
+from totora.cli.classes.records.sqlite_file import sqlite_file
 from totora.cli.support.exits import Failed
 from totora.objects import Dict
 from totora.schema.models import encode

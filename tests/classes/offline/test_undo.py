@@ -37,10 +37,10 @@ from totora import (
 from totora.classes.effects import unchanged_keys
 from totora.classes.store.changes import UnchangedKeys
 from totora.classes.store.effects import Effects, decode_items, decode_noted_items
-from totora.cli.records import batching, undoing
-from totora.cli.records.cluster import Cluster
-from totora.cli.records.importing import Import
-from totora.cli.records.undo_writer import UndoWriter
+from totora.cli.classes.records import batching, undoing
+from totora.cli.classes.records.cluster import Cluster
+from totora.cli.classes.records.importing import Import
+from totora.cli.classes.records.undo_writer import UndoWriter
 from totora.objects import Counter, Dict, Queue, Set
 from totora.offline.past import open_past
 from totora.offline.points import find_point
@@ -411,7 +411,7 @@ def test_earlier_rules_note_no_keys_and_the_plan_says_so(monkeypatch):
         UNCHANGED_KEYS = RULES + 1
 
     monkeypatch.setattr("totora.classes.effects.leader_state.unchanged_keys", lambda *_: None)
-    monkeypatch.setattr("totora.cli.records.later_changes.Rule", Later)
+    monkeypatch.setattr("totora.cli.classes.records.later_changes.Rule", Later)
     with running(objects) as site:
         bad = put(started(site), a=2)
         good = put(site, a=2)

@@ -7,9 +7,9 @@ from dataclasses import replace
 from tests.classes.upgrades.deployment import SETTINGS, Deployment
 from tests.machinery import probe
 from totora import ConfigurationError, SnapshotFailed, VersionTooNew
-from totora.cli.records.cluster import Cluster
-from totora.cli.records.importing import Choices, Import
-from totora.cli.records.plan import new_plan
+from totora.cli.classes.records.cluster import Cluster
+from totora.cli.classes.records.importing import Choices, Import
+from totora.cli.classes.records.plan import new_plan
 from totora.cli.support.exits import Failed
 from totora.raft.client.diagnosis import describe_release
 

@@ -8,10 +8,10 @@ from tests.mutants.bug import Bug, Mistake
 from totora.classes.declaring.tables.store import Store
 from totora.classes.effects import imports
 from totora.classes.transactions.draft import Draft
-from totora.cli.records.touches import Touches
-from totora.cli.records.undo_writer import UndoWriter
-from totora.cli.records.undoing import Undo
-from totora.cli.records.uniqueness import Uniqueness
+from totora.cli.classes.records.touches import Touches
+from totora.cli.classes.records.undo_writer import UndoWriter
+from totora.cli.classes.records.undoing import Undo
+from totora.cli.classes.records.uniqueness import Uniqueness
 
 __all__ = ["BUGS"]
 

@@ -51,5 +51,5 @@ To add a kind of effect, take these steps. `QueriesWoken` is a small example of 
    `hidden_fields`.
 7. New state must be in snapshots, as the annotated attributes of a ready-made object are. Add such an object in
    `Program._common_objects`.
-8. If users can see the change, describe it for `totora log` in `cli/inspection/effects.py`.
+8. If users can see the change, describe it for `totora log` in `cli/classes/inspection/effects.py`.
 """

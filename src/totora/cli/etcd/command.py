@@ -26,11 +26,11 @@ from ..support.exits import Failed
 from ..support.log_printer import LogPrinter
 from ..support.node_running import exiting_on_signal, reporting, until_stopped
 from ..support.running import run
-from ..support.served_objects import served_objects
 from ..support.systemd import notify_ready
 from .flags import Flags
 from .listening import with_chosen_ports
 from .members import InitialMembers, data_directory, find_members, has_state_new, listed_addresses
+from .served_objects import served_objects
 from .sources import collect, parse_words
 from .table import SUPPORTED
 

@@ -11,8 +11,6 @@
 - `ctrl_c`: how the commands that wrap another one treat SIGINT.
 - `destinations`: decides where a command writes what the user has named, or refuses before the work begins.
 - `discovery`: checks the options of `totora node` that name the other nodes: a list of nodes, or names for discovery.
-- `etcd_import`: the part of `totora restore` that makes a member of a new cluster from a snapshot of etcd.
-- `etcd_server`: the extension for --etcd: it serves etcd's API from the store among the objects of a node.
 - `exits`: how a command ends.
 - `lines`: splits text into lines.
 - `listeners`: the options for the additional ports of a node: `--http` and `--etcd`, each with its own certificate.
@@ -25,7 +23,6 @@
 - `points`: the options --at and --data, which choose a state of the past.
 - `progress`: shows on stderr how far a long command is.
 - `running`: runs the coroutine of a command, handles signals meanwhile, and connects to the cluster.
-- `served_objects`: the objects of the nodes that the command line runs without a program of the user.
 - `stopping`: whether a member may be stopped, because the others can carry the cluster without it.
 - `supervised`: `--supervised`: tells a service manager by the exit code whether another start can help.
 - `systemd`: tells systemd that a service of `Type=notify` is ready, see sd_notify(3).

@@ -21,7 +21,7 @@ from .exits import Failed
 from .running import first_welcome, run
 from .user_code import DEFAULT_DATABASE, import_named, machine_in
 
-SERVED: Final = "totora.cli.support.served_objects:served_objects"
+SERVED: Final = "totora.cli.etcd.served_objects:served_objects"
 """The MODULE:NAME of the objects that `totora serve` and `totora etcd` run."""
 
 _FOR_SQL: Final = "For a SQL database, use totora sql, or totora export --sqlite."

@@ -11,7 +11,7 @@ import pytest
 from tests.machinery.clients import link
 from totora import Client, Settings, Stale
 from totora.classes.objects import Objects
-from totora.cli.records.cluster import Cluster
+from totora.cli.classes.records.cluster import Cluster
 from totora.errors import RaftError, Unavailable
 from totora.objects import Counter
 from totora.raft.client.leader_checks import REQUESTS_MIN
@@ -246,7 +246,7 @@ def test_commands_keep_order_and_results_during_the_return(is_stalled):
 @pytest.mark.parametrize("stalled", ["leader", "own node"])
 def test_export_survives_a_stalled_node(stalled, monkeypatch):
     monkeypatch.setattr(
-        "totora.cli.records.cluster.token_bytes", bytes
+        "totora.cli.classes.records.cluster.token_bytes", bytes
     )  # The simulator allows no randomness.
 
     async def scenario(site):
