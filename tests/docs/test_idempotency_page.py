@@ -11,9 +11,9 @@ from totora import CommandFailed, KeyReused, NotAppended, OutcomeUnknown
 from totora.sim import Cluster
 
 
-def recipe(name, monkeypatch):
+def recipe(name, monkeypatch, page="idempotency"):
     monkeypatch.setitem(sys.modules, name, module := ModuleType(name))
-    exec(compile(block(guide("idempotency"), "python", f"# {name}.py"), name, "exec"), vars(module))  # noqa: S102
+    exec(compile(block(guide(page), "python", f"# {name}.py"), name, "exec"), vars(module))  # noqa: S102
     return module
 
 
@@ -22,7 +22,7 @@ def log_recipe(monkeypatch):
         audit = cluster.attach(module.Audit())
         return lambda key, value, timeout_s: audit.append.using(key=key, timeout_s=timeout_s).wait(value)
 
-    module = recipe("audit_log", monkeypatch)
+    module = recipe("audit_log", monkeypatch, "time-and-events")
     return module.Audit, sender, KeyReused
 
 
