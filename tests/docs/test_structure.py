@@ -12,6 +12,9 @@ DOCS = ROOT / "docs"
 README = (ROOT / "README.md").read_text()
 RAFT_TERMS = "linearizable", "snapshot", "membership", "TLS", "rolling upgrade", "simulator"
 """Experts compare libraries by these features, but they tell a newcomer nothing."""
+OVERVIEWS = "index", "parts/appendix", "guide/choose", "../README", "../CHANGELOG", "../ARCHITECTURE"
+COMPLETE_LISTS = "reference/commands", "reference/monitoring", "reference/public-names"
+"""These pages have every command, log event or public name, so they also have those of the appendix."""
 
 
 def children(page):
@@ -54,6 +57,39 @@ def test_readme_keeps_the_features_limits_and_figures_further_down():
     rest = " ".join(README.partition("\n## ")[2].split())
     wanted = *RAFT_TERMS, "## Limits", "<!-- bench: headline -->", "(docs/guide/raft-by-watching.md)"
     assert [each for each in wanted if each not in rest] == []
+
+
+def pages_outside_of_the_appendix():
+    """The pages that must be complete without the appendix."""
+    exempt = {(DOCS / f"{name}.md").resolve() for name in (*OVERVIEWS, *COMPLETE_LISTS)}
+    assert all(page.exists() for page in exempt)
+    pages = [*ROOT.glob("*.md"), *DOCS.rglob("*.md")]
+    return [page for page in pages if page.resolve() not in exempt and DOCS / "appendix" not in page.parents]
+
+
+def test_sidebar_has_the_folder_of_the_appendix_in_one_part():
+    listed = set(with_descendants(DOCS / "parts/appendix.md")) - {DOCS / "parts/appendix.md"}
+    assert listed == set((DOCS / "appendix").rglob("*.md"))
+
+
+def test_only_overviews_and_complete_lists_link_to_the_appendix():
+    links = [
+        f"{page.relative_to(ROOT)}: {link}"
+        for page in pages_outside_of_the_appendix()
+        for link in re.findall(r"[\w./]*\bappendix(?:/[\w/.-]+|\.md)", page.read_text())
+    ]
+    assert links == []
+
+
+def test_examples_outside_of_the_appendix_use_none_of_its_interfaces():
+    interfaces = re.compile(r"\b(?:Transactional|Replicated|totora\.objects|totora\.etcd)\b")
+    uses = [
+        f"{page.relative_to(ROOT)}: {name}"
+        for page in pages_outside_of_the_appendix()
+        for block in FENCE.finditer(page.read_text())
+        for name in interfaces.findall(block[0])
+    ]
+    assert uses == []
 
 
 def test_no_section_is_only_a_link():
