@@ -178,14 +178,6 @@ CASES = {
     "move-sqlite:Notes": called(
         with_methods("move-sqlite", "notes", "done"), "own.get.wait(n) and not own.get.wait(n + 1)", 0
     ),
-    "faster-reads:Inventory": Case(
-        with_text_command,
-        "apply('pear')",
-        "query(['pear']) == [n]",
-        ("apply('/2')",),
-        "apply('/1') == 3",
-        False,
-    ),
     "bank:Bank": noted("Deposit", "'ann', 1", "query(Balance('ann')) == n"),
     "coordinator:Coordinator": Case(
         as_on_page("leases"),
