@@ -1,6 +1,7 @@
 """Lookups that succeed only after their callers have given up, as they do while the first name server is down."""
 
 import socket
+import threading
 import time
 from dataclasses import replace
 
@@ -45,7 +46,8 @@ def names(monkeypatch):
     monkeypatch.setattr(socket, "getaddrinfo", names)
     monkeypatch.setattr(socket, "getnameinfo", names.name_of)
     monkeypatch.setattr(resolving, "_late_answers", {}, raising=False)
-    return names
+    yield names
+    run(eventually("the last lookups end", lambda: not resolving._pending))
 
 
 async def host_of(name):
@@ -78,6 +80,25 @@ def test_old_surplus_and_quick_answers_are_not_kept(names, limit, value, monkeyp
         names.host, names.delay_s = "127.0.0.2", 0
         assert await host_of("db.test") == "127.0.0.2"
 
+    run(scenario())
+
+
+@pytest.mark.parametrize("others", [[HERE, HERE], ["a.test", "b.test"]])
+def test_command_does_not_wait_for_the_name_of_one_lost_host(names, others, monkeypatch):
+    may_end = threading.Event()
+
+    def hang_for_one(name, *rest):
+        if name == "lost.test":
+            may_end.wait(HANG_S)
+        return names(name, *rest)
+
+    async def scenario():
+        await resolving.wait_for_names([(host, 1) for host in ["lost.test", *others]], 2 * HANG_S)
+        assert [arguments[0] for _, arguments in resolving._pending] == ["lost.test"]
+        may_end.set()
+        await eventually("the lookup ends", lambda: not resolving._pending)
+
+    monkeypatch.setattr(socket, "getaddrinfo", hang_for_one)
     run(scenario())
 
 

@@ -72,9 +72,9 @@ class ClusterOptions(msgspec.Struct, frozen=True):
 def wait_for_dns(options: ClusterOptions) -> None:
     """Look up the names of the nodes before a short default timeout begins. A --timeout of the user includes the lookups."""
     is_given = click.get_current_context().get_parameter_source("timeout") == ParameterSource.COMMANDLINE
-    names = [address for address in options.nodes.values() if is_name(address[0])]
-    if names and not is_given and options.timeout_s <= SHORT_TIMEOUT_S:
-        asyncio.run(wait_for_names(names))
+    has_names = any(is_name(host) for host, _ in options.nodes.values())
+    if has_names and not is_given and options.timeout_s <= SHORT_TIMEOUT_S:
+        asyncio.run(wait_for_names(options.nodes.values()))
 
 
 def cluster_options(
