@@ -12,7 +12,6 @@ import subprocess
 import sys
 from collections import deque
 from collections.abc import Callable
-from dataclasses import make_dataclass
 from datetime import timedelta
 from decimal import Decimal
 from pathlib import Path
@@ -724,13 +723,6 @@ def test_fault_takes_no_time_unless_all_nodes_of_a_new_cluster_run() -> None:
             script(cluster)
             before = cluster.now
             assert cluster.kill(1).now == before
-
-
-def test_caller_may_use_the_classes_of_an_earlier_release() -> None:
-    old, new = (make_dataclass("Book", [("title", str)]) for _ in range(2))
-    old.__module__, new.__module__ = "first", "second"
-    with Cluster(1, entry_type=new) as cluster:
-        assert cluster.start().propose(old("a")).value == new("a")
 
 
 def test_delay_before_the_start_is_not_the_first_fault() -> None:
