@@ -189,7 +189,7 @@ def test_fuzz_trace(seed: int, lines: list[bytes]) -> None:
         check_trace(changed)
     except ValueError as raised:
         error = str(raised)
-    assert re.match(r"line \d+: |$", error)
+    assert re.match(r"line \d+(: | is not UTF-8: | has a null character: )|$", error)
 
 
 def tamper(record: Any, rng: random.Random) -> None:
