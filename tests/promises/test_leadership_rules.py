@@ -25,7 +25,7 @@ CHANGES_MAX = 2
 UNSETTLED = {("needed release", "slow disk"): 18, ("needed release", "full disk"): 12}
 """In these pairs, the only alternative is to refuse the new calls.
 
-The number of changes depends on the timing. With the slow disk, it is 13 to 18 for most seeds.
+The number of changes depends on the timing. With the slow disk, it is 13 to 18 for seven of eight seeds, and 28 for one.
 """
 
 
