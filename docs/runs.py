@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from totora.config import Settings
+from totora.player.data import page_data
+from totora.player.server import Server
 from totora.sim import Cluster
-from totora.sim.recording import Recording
+from totora.sim.recording import Recording, contents
+from totora.trace.records import Started, Step, load_record
 
 __all__ = ["RUNS", "Run", "page_of"]
-
-Note: TypeAlias = Callable[[str], None]
 
 DELAY_S: Final = 0.03
 """The delay between nodes. It is long enough for a script to act while a message is on its way."""
@@ -20,11 +21,52 @@ DATAGRAMS: Final = Settings(transport="udp", segment_bytes=64 << 10)
 """With datagrams, a partition loses messages. A stream would deliver them later."""
 
 
+class Story:
+    """Takes the notes of a run, and tells its script what the player shows, so that the script can check them."""
+
+    def __init__(self, cluster: Cluster, recording: Recording) -> None:
+        self._cluster, self._recording = cluster, recording
+
+    def note(self, text: str) -> None:
+        self._recording.note(text)
+
+    def shows(self, *beginnings: str) -> bool:
+        """Whether the events since the last note include captions that begin with these texts, in this order."""
+        lines, notes = self._recording.lines, self._recording.notes
+        data = page_data(lines, (), notes, contents(self._cluster.world))
+        captions = [data["texts"][number] for number in data["short"]]
+        remaining = iter(captions[captions.index(notes[-1].text) :] if notes else captions)
+        return all(any(caption.startswith(text) for caption in remaining) for text in beginnings)
+
+    def holders(self, value: str) -> set[int]:
+        """Return the nodes whose logs have this entry, whether it is committed or not."""
+        (key,) = (key for key, text in contents(self._cluster.world).items() if text == value)
+        return {id for id, log in self._logs().items() if key in log}
+
+    def equal_to(self, id: int) -> set[int]:
+        """Return the nodes that have the same log as this one."""
+        logs = self._logs()
+        return {other for other in logs if logs[other] == logs[id]}
+
+    def _logs(self) -> dict[int, set[tuple[int, int]]]:
+        """Return the index and term of each node's entries. They come from the trace, because a node may be down."""
+        servers = {id: Server(self._cluster.ids) for id in self._cluster.ids}
+        for record in map(load_record, self._recording.lines):
+            if isinstance(record, Started):
+                servers[record.node].started(record)
+            elif isinstance(record, Step):
+                servers[record.node].stepped(record)
+        return {
+            id: {(index, term) for first, last, term in server.log for index in range(first, last + 1)}
+            for id, server in servers.items()
+        }
+
+
 class Run(NamedTuple):
-    """One run. The seed decides who is elected; a script checks what its notes say."""
+    """One run. The seed decides who is elected; a script asserts what each note says."""
 
     title: str
-    script: Callable[[Cluster, Note], object]
+    script: Callable[[Cluster, Story], object]
     seed: int = 0
     size: int = 3
     settings: Settings = DATAGRAMS
@@ -37,7 +79,7 @@ def page_of(run: Run) -> str:
         for one in cluster.ids:
             for other in cluster.ids[one:]:
                 cluster.distance(one, other, DELAY_S)
-        run.script(cluster, recording.note)
+        run.script(cluster, Story(cluster, recording))
         return recording.page(run.title, cluster.world)
 
 
@@ -45,89 +87,119 @@ def proposal(value: str, timeout_s: float = 60) -> Callable[[Any], Any]:
     return lambda node: node.propose(value, timeout_s=timeout_s)
 
 
-def election(cluster: Cluster, note: Note) -> None:
-    for (
-        id
-    ) in cluster.ids:  # If all start at once, all ask for votes at once, and the first term has no leader.
+def election(cluster: Cluster, story: Story) -> None:
+    # If all start at once, all ask for votes at once, and the first term has no leader.
+    for id in cluster.ids:
         cluster.start(id).advance(0.05)
     first = cluster.leader()
     assert cluster.status(first).term == 1
-    note(
+    assert all(story.shows(f"{id} votes for {first}") for id in cluster.others(first))
+    story.note(
         f"Three nodes started. Node {first} asked for votes and got them, so it is the leader of the others."
     )
     cluster.propose("tea", at=first)
     cluster.advance(0.2)
-    note(f"A client sent 'tea' to node {first}, which copied it to the others. All have it, so it is safe.")
+    assert all(cluster.values(id) == ["tea"] for id in cluster.ids)
+    story.note(
+        f"A client sent 'tea' to node {first}, which copied it to the others. All have it, so it is safe."
+    )
     cluster.lose_power(first)
     second = cluster.leader()
-    note(f"Node {first} lost power. The others noticed the silence, and elected node {second}.")
+    assert story.shows(f"{first} loses power", f"{second} has heard no leader", f"{second} is the leader")
+    story.note(f"Node {first} lost power. The others noticed the silence, and elected node {second}.")
     cluster.propose("milk", at=second)
     cluster.advance(0.2)
-    note("Two of three nodes are a majority, so they can go on: 'milk' is safe, too.")
+    assert story.holders("milk") == cluster.others(first)
+    assert cluster.values(second) == ["tea", "milk"]
+    story.note("Two of three nodes are a majority, so they can go on: 'milk' is safe, too.")
     cluster.start(first).settle()
-    note(f"Node {first} came back as a follower, and got what it had missed.")
+    assert cluster.role(first) == "follower"
+    assert cluster.values(first) == ["tea", "milk"]
+    story.note(f"Node {first} came back as a follower, and got what it had missed.")
 
 
-def split_vote(cluster: Cluster, note: Note) -> None:
+def split_vote(cluster: Cluster, story: Story) -> None:
     leader = cluster.start().leader()
     one, other = sorted(cluster.settle().others(leader))
-    note(f"Node {leader} is the leader.")
+    assert cluster.role(leader) == "leader"
+    story.note(f"Node {leader} is the leader.")
     cluster.lose_power(leader)
     cluster.expect(lambda: cluster.role(one) == cluster.role(other) == "candidate", "two candidates")
-    note(
+    term = cluster.status(one).term
+    assert cluster.status(other).term == term
+    story.note(
         f"Node {leader} lost power. Nodes {one} and {other} noticed it at almost the same time. Both want to lead now."
     )
     cluster.expect(lambda: cluster.role(one) != "candidate" or cluster.role(other) != "candidate")
-    note("Each has voted for itself, and has no second vote in this term. So neither got a majority.")
+    assert story.shows(f"{one} gives {other} no vote: it voted for {one}")
+    assert story.shows(f"{other} gives {one} no vote: it voted for {other}")
+    assert "leader" not in map(cluster.role, cluster.ids)
+    story.note("Each has voted for itself, and has no second vote in this term. So neither got a majority.")
     new = cluster.leader()
-    note(f"They did not try again at the same time. Node {new} was first, and won.")
+    (loser,) = cluster.others(leader, new)
+    assert story.shows(f"{new} is the leader of term {term + 1}")
+    assert not story.shows(f"{loser} is a candidate")
+    story.note(f"They did not try again at the same time. Node {new} was first, and won.")
 
 
-def pre_vote(cluster: Cluster, note: Note) -> None:
+def pre_vote(cluster: Cluster, story: Story) -> None:
     leader = cluster.start().leader()
     away = max(cluster.settle().others(leader))
     term = cluster.status(leader).term
-    note(f"Node {leader} is the leader, in term {term}.")
+    assert cluster.role(leader) == "leader"
+    story.note(f"Node {leader} is the leader, in term {term}.")
     cluster.partition({away}).advance(3)
-    note(
+    assert story.shows(f"{away} has heard no leader, and asks whether it could win")
+    assert not story.shows(f"{away} learns that")
+    story.note(
         f"Node {away} was cut off. It heard no leader, and asked whether it could win an election. Nobody answered."
     )
     cluster.propose("tea", at=leader)
     cluster.advance(1)
-    note(
+    assert cluster.status(away).term == term
+    assert story.holders("tea") == cluster.others(away)
+    story.note(
         f"Nobody promised a vote, so node {away} started no election, and is still in term {term}. The others went on without it."
     )
     cluster.heal().settle()
-    assert {cluster.status(id).term for id in cluster.ids} == {term}
-    note(
+    assert {(status.leader, status.term) for status in map(cluster.status, cluster.ids)} == {(leader, term)}
+    story.note(
         f"The connection works again. Node {away} follows the same leader as before, which was not disturbed."
     )
 
 
-def figure_7(cluster: Cluster, note: Note) -> None:
+def figure_7(cluster: Cluster, story: Story) -> None:
     old = cluster.start().leader()
     others = sorted(cluster.settle().others(old))
-    note(f"Node {old} is the leader. All logs are equal.")
+    assert cluster.role(old) == "leader"
+    assert story.equal_to(old) == {1, 2, 3}
+    story.note(f"Node {old} is the leader. All logs are equal.")
     cluster.partition({old})
-    for value in (
-        "tea",
-        "milk",
-    ):  # Their callers give up, so that the node does not send them to the next leader.
+    # Their callers give up, so that the node does not send them to the next leader.
+    for value in "tea", "milk":
         cluster.spawn(proposal(value, timeout_s=0.5), at=old)
     cluster.advance(0.01)
-    note(f"Node {old} was cut off. It has got 'tea' and 'milk' from clients, and cannot copy them to anyone.")
+    assert story.holders("tea") == story.holders("milk") == {old}
+    story.note(
+        f"Node {old} was cut off. It has got 'tea' and 'milk' from clients, and cannot copy them to anyone."
+    )
     new = cluster.expect(lambda: next((id for id in others if cluster.role(id) == "leader"), None))
     (lagging,) = cluster.others(old, new)
     cluster.propose("rice", at=new)
     cluster.advance(0.2)
-    note(f"The others elected node {new}. Both have 'rice', so it is committed.")
+    assert cluster.values(new) == cluster.values(lagging) == ["rice"]
+    story.note(f"The others elected node {new}. Both have 'rice', so it is committed.")
     cluster.lose_power(lagging)
     cluster.spawn(proposal("beans"), at=new)
     cluster.advance(0.2)
-    note(f"Node {lagging} lost power, and only node {new} has 'beans'. Now all three logs differ.")
+    assert story.holders("beans") == {new}
+    assert all(story.equal_to(id) == {id} for id in cluster.ids)
+    story.note(f"Node {lagging} lost power, and only node {new} has 'beans'. Now all three logs differ.")
     cluster.heal().start(lagging).settle()
+    assert story.shows(f"{old} deletes all entries after 1,")
+    assert story.shows(f"{lagging} appends entry 4 (beans)")
     assert all(cluster.values(id) == ["rice", "beans"] for id in cluster.ids)
-    note(
+    story.note(
         f"All are connected again. Node {new} found the last entry in common with each node, and sent what follows. "
         "'tea' and 'milk' are gone; they were never committed."
     )
@@ -144,16 +216,18 @@ def elect(cluster: Cluster, winner: int, voters: tuple[int, int], role: str = "l
     cluster.expect(lambda: cluster.role(winner) == role, f"node {winner} is a {role}", within=30)
 
 
-def figure_8(cluster: Cluster, note: Note) -> None:
-    assert cluster.start().leader() == 1
-    cluster.settle()
-    note("Five nodes have elected node 1. All logs are equal.")
+def figure_8(cluster: Cluster, story: Story) -> None:
+    cluster.start().settle()
+    assert cluster.role(1) == "leader"
+    assert story.equal_to(1) == {1, 2, 3, 4, 5}
+    story.note("Five nodes have elected node 1. All logs are equal.")
     cluster.partition({1, 2}, {3, 4, 5})
-    tea = cluster.status(1).last_index + 1
+    tea, first_term = cluster.status(1).last_index + 1, cluster.status(1).term
     # With so many spaces, the entry does not fit into one message with the next one, so that the run can end between them.
     cluster.spawn(proposal("tea" + 240 * " "), at=1)
     cluster.expect(lambda: cluster.status(2).last_index == tea, "node 2 has tea")
-    note(
+    assert story.holders("tea") == {1, 2}
+    story.note(
         "(a) A client sent 'tea' to node 1, which reached only node 2. Two of five nodes have it. This is no majority."
     )
     cluster.lose_power(1)
@@ -162,120 +236,165 @@ def figure_8(cluster: Cluster, note: Note) -> None:
     cluster.expect(lambda: cluster.role(5) == "leader", "node 5 leads")
     cluster.spawn(proposal("milk"), at=5)
     cluster.advance(0.01).lose_power(5)
-    note(
+    assert all(story.shows(f"{id} votes for 5", f"5 is the leader of term {first_term + 1}") for id in (3, 4))
+    assert (story.holders("tea"), story.holders("milk")) == ({1, 2}, {5})
+    assert cluster.status(2).term == first_term
+    story.note(
         "(b) Node 1 crashed. Nodes 3 and 4, which had never seen 'tea', elected node 5 in a new term. "
         "It got 'milk' from a client, and crashed before it could copy it. Node 2 was cut off meanwhile."
     )
     elect(cluster, 1, (2, 3))
     cluster.expect(lambda: cluster.status(3).last_index == tea, "node 3 has tea")
     cluster.advance(DELAY_S + 0.005)
-    note(
+    assert story.shows("1 starts", "1 is the leader", f"1 must not commit entry {tea} (tea) yet")
+    assert story.holders("tea") == {1, 2, 3}
+    assert story.equal_to(1) == {1, 2}, "no majority has the entry of node 1's last term"
+    assert cluster.status(1).commit_index < tea
+    story.note(
         "(c) Node 1 came back, was elected again, and copied 'tea' to node 3. Now three of five nodes have it. "
         "Is it safe? No: watch what comes next."
     )
     cluster.lose_power(1)
     elect(cluster, 5, (3, 4))
-    note(
+    assert all(story.shows("5 starts", f"{id} votes for 5", "5 is the leader") for id in (3, 4))
+    assert (story.holders("tea"), story.holders("milk")) == ({1, 2, 3}, {5})
+    story.note(
         "(d) Node 1 crashed again, and node 5 came back. Nodes 3 and 4 voted for it. Node 3 could, because 'milk' is of a later "
         "term than 'tea', so the log of node 5 counts as newer."
     )
     cluster.expect(lambda: cluster.values(3) == ["milk"], "milk is committed")
-    note(
-        "The new leader made the others equal to its own log. So 'tea' is gone from node 3, and 'milk' is committed."
+    assert story.equal_to(5) == {3, 4, 5}
+    assert story.holders("tea") == {1, 2}
+    story.note(
+        "The new leader made the logs of nodes 3 and 4 equal to its own. So 'tea' is gone from node 3, and 'milk' is "
+        "committed. Nodes 1 and 2 still have 'tea', because the leader cannot reach them."
     )
     cluster.heal().start(1).settle()
     assert all(cluster.values(id) == ["milk"] for id in cluster.ids)
-    note(
+    assert not story.holders("tea")
+    story.note(
         "All nodes agree, and 'tea' is lost, although a majority had it in (c). This is no error, because node 1 had not told "
         "anyone that it was committed: a leader counts copies only of entries of its own term. An entry of node 1's last term on "
         "three nodes would have saved 'tea'."
     )
 
 
-def no_op(cluster: Cluster, note: Note) -> None:
+def no_op(cluster: Cluster, story: Story) -> None:
     old = cluster.start().leader()
     cluster.settle()
-    note(f"Node {old} is the leader.")
+    assert cluster.role(old) == "leader"
+    story.note(f"Node {old} is the leader.")
     cluster.spawn(proposal("tea"), at=old)
     cluster.advance(DELAY_S + 0.01).lose_power(old)
+    assert story.holders("tea") == {1, 2, 3}
+    assert not story.shows(f"{old} commits")
     assert not any(map(cluster.values, cluster.others(old)))
-    note(
+    story.note(
         f"Node {old} copied 'tea' to the others, and lost power before it heard their answers. Is 'tea' committed? Nobody knows."
     )
     new = cluster.leader()
+    (other,) = cluster.others(old, new)
     cluster.expect(lambda: cluster.values(new) == ["tea"], "tea is committed")
-    note(
+    assert story.shows(f"{other} appends entry 3 (no-op)", f"{new} commits entries up to 3")
+    story.note(
         f"The new leader, node {new}, appended an empty entry. A majority has it, so it is committed, and 'tea' before it."
     )
     cluster.advance(0.2)
 
 
-def member_change(cluster: Cluster, note: Note) -> None:
+def member_change(cluster: Cluster, story: Story) -> None:
     leader = cluster.start().leader()
     gone = max(cluster.settle().others(leader))
-    note(f"Node {leader} leads four members. An operator asks it to remove node {gone}.")
+    assert cluster.role(leader) == "leader"
+    assert len(cluster.status(leader).peers) == 3
+    story.note(f"Node {leader} leads four members. An operator asks it to remove node {gone}.")
     asked = cluster.spawn(lambda node: node.members.remove(gone, timeout_s=30), at=leader)
     cluster.expect(lambda: cluster.status(leader).last_index == 2, "both groups count")
-    note(
+    staying = " ".join(map(str, sorted(cluster.others(gone))))
+    assert story.shows(f"{leader} appends entry 2 (members {staying} and 1 2 3 4)")
+    assert cluster.status(leader).commit_index == 1
+    story.note(
         "The leader appended both lists of members. Until this is committed, it needs a majority of each of them."
     )
     asked.result()
-    note(f"Then it appended the new list alone. Node {gone} no longer counts, and can be turned off.")
+    assert story.shows(f"{leader} appends entry 3 (members {staying})", f"{leader} commits entries up to 3")
+    story.note(f"Then it appended the new list alone. Node {gone} no longer counts, and can be turned off.")
     cluster.advance(0.3)
 
 
-def snapshot(cluster: Cluster, note: Note) -> None:
+def snapshot(cluster: Cluster, story: Story) -> None:
     leader = cluster.start().leader()
     away = max(cluster.settle().others(leader))
-    note(f"Node {leader} is the leader.")
+    needed = cluster.status(away).last_index + 1
+    assert cluster.role(leader) == "leader"
+    story.note(f"Node {leader} is the leader.")
     cluster.kill(away)
     for letter in "abcdefgh":
         cluster.propose(letter + 1_000 * " ", at=leader)
     cluster.advance(0.15)
-    note(
+    assert all(story.shows(f"{id} has a snapshot") for id in cluster.others(away))
+    assert all(cluster.status(id).first_index > needed for id in cluster.others(away))
+    story.note(
         f"Node {away} was down while the others appended entries, wrote a snapshot of their state, and removed the entries in it."
     )
     cluster.start(away)
-    cluster.expect(lambda: cluster.status(away).first_index > 2, "it has a snapshot", within=30)
+    cluster.expect(lambda: cluster.status(away).first_index > needed, "it has a snapshot", within=30)
     cluster.settle()
-    note(f"Node {away} is back. The entries that it needs are gone, so it got the snapshot.")
+    assert story.shows(f"{away} starts", f"{away} is offered a snapshot", f"{away} installs a snapshot")
+    story.note(f"Node {away} is back. The entries that it needs are gone, so it got the snapshot.")
     cluster.propose("i", at=leader)
     cluster.settle()
-    note("It gets new entries like all others.")
+    assert story.holders("i") == {1, 2, 3}
+    story.note("It gets new entries like all others.")
 
 
-def stale_leader(cluster: Cluster, note: Note) -> None:
+def stale_leader(cluster: Cluster, story: Story) -> None:
     old = cluster.start().leader()
     cluster.propose("tea", at=old)
     cluster.settle()
-    note(f"Node {old} is the leader. The newest entry is 'tea'.")
+    assert cluster.role(old) == "leader"
+    assert cluster.values(old) == ["tea"]
+    story.note(f"Node {old} is the leader. The newest entry is 'tea'.")
     cluster.partition({old})
     new = cluster.expect(
         lambda: next((id for id in cluster.others(old) if cluster.role(id) == "leader"), None)
     )
     milk = cluster.propose("milk", at=new).index
-    note(
+    assert cluster.role(old) == cluster.role(new) == "leader"
+    assert (cluster.values(old), cluster.values(new)) == (["tea"], ["tea", "milk"])
+    story.note(
         f"Node {old} was cut off, and still believes that it leads. The others elected node {new}, and committed 'milk'."
     )
     asked = cluster.spawn(lambda node: node.read_index(timeout_s=20), at=old)
-    cluster.advance(0.5)
+    cluster.advance(3 * DELAY_S)  # An answer would need two delays.
+    assert story.shows(f"{old} is asked to read")
+    assert cluster.role(old) == "leader"
     assert not asked.done
-    note(
+    story.note(
         f"A client asked node {old} for the newest entry. It did not answer 'tea', because no majority confirmed that it leads."
     )
     cluster.heal()
-    assert asked.result() >= milk
-    note("The connection works again. Now the client gets the right answer, 'milk'.")
+    assert asked.result() == milk
+    assert story.shows(
+        f"{old} no longer leads: there is a later term", f"{new} answers a read as of entry {milk}"
+    )
+    story.note(
+        f"The connection works again. Node {old} learned of the later term, and asked the new leader. "
+        "Now the client gets the right answer, 'milk'."
+    )
 
 
-def lost_disk(cluster: Cluster, note: Note) -> None:
+def lost_disk(cluster: Cluster, story: Story) -> None:
     leader = cluster.start().leader()
     cluster.propose("tea", at=leader)
     lost = max(cluster.settle().others(leader))
-    note(f"Node {leader} is the leader, and all have 'tea'.")
+    assert cluster.role(leader) == "leader"
+    assert story.holders("tea") == {1, 2, 3}
+    story.note(f"Node {leader} is the leader, and all have 'tea'.")
     cluster.wipe(lost).start(lost).advance(3)
-    assert cluster.values(lost) == []
-    note(
+    assert all("remove the member" in (peer.refused or "") for peer in cluster.status(lost).peers)
+    assert cluster.status(lost).last_index == 0
+    story.note(
         f"The disk of node {lost} was replaced by an empty one. The others reject the node, because it has forgotten its votes "
         "and its entries. An operator must replace it by a new member."
     )
@@ -303,6 +422,12 @@ RUNS: Final = {
         snapshot,
         settings=Settings(segment_bytes=4 << 10, snapshot_bytes=4 << 10),
     ),
-    "stale-leader": Run("A read from a leader that was replaced", stale_leader),
+    "stale-leader": Run(
+        "A read from a leader that was replaced",
+        stale_leader,
+        seed=1,
+        # A leader that is cut off steps down after one to two seconds. The others must be faster for this lesson.
+        settings=Settings(transport="udp", segment_bytes=64 << 10, election_max_s=1.3),
+    ),
     "lost-disk": Run("A lost disk", lost_disk),
 }

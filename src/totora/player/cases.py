@@ -54,8 +54,12 @@ def _format_entries(spans: Sequence[Span], labels: Labels) -> str:
     first, last = spans[0].first_index, spans[-1].last_index
     text = f"entry {first}" if first == last else f"entries {first} to {last}"
     keys = ((index, term) for begin, end, term in spans for index in range(begin, end + 1)[: LABELS_MAX + 1])
-    known = [shorten(labels[key]) for key in keys if key in labels]
-    return f"{text} ({', '.join(known[:LABELS_MAX])})" if known else text
+    shown = [shorten(labels[key]) for key in keys if key in labels][:LABELS_MAX]
+    if not shown:
+        return text
+    if len(shown) < last - first + 1:
+        shown.append("…")
+    return f"{text} ({', '.join(shown)})"
 
 
 def _role_changed(record: Step, before: ServerState, after: ServerState) -> Case | None:
