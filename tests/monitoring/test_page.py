@@ -1,4 +1,4 @@
-"""The live page in a real browser: it shows the leader, a failover, and text from other hosts as text."""
+"""The live page in a real browser: it shows the leader, a failover, the loss of its own node, and text as text."""
 
 from __future__ import annotations
 
@@ -9,11 +9,14 @@ import pytest
 
 from support.browser import Page, browser
 from support.long_timeouts import TIMEOUTS
+from support.ports import free_addresses
 from support.waiting import eventually, run
+from tests.cli.shell import running_cluster
 from tests.machinery import probe
 from tests.monitoring.cluster import cluster
 from totora import Settings
 from totora.monitoring import Monitor
+from totora.types import format_address
 
 pytestmark = pytest.mark.slow
 
@@ -51,3 +54,75 @@ def test_page_shows_a_failover(tmp_path: Path) -> None:
                     await asyncio.to_thread(page.wait, "$('plots').textContent.includes('max.')")
 
     run(scenario())
+
+
+@pytest.fixture
+def served(tmp_path):
+    """A node in a process of its own, and the address of its page."""
+    http = format_address(free_addresses(1)[1])
+    with running_cluster(tmp_path, 1, ["--http", http]) as nodes:
+        yield nodes, f"http://{http}/"
+
+
+@pytest.fixture
+def page(served):
+    with browser() as chromium:
+        page = chromium.page()
+        page.call("Page.navigate", url=served[1])
+        page.wait("document.title.startsWith('Node 1 leads')")
+        yield page
+
+
+def test_node_prints_the_address_of_its_page(served):
+    nodes, url = served
+    assert [event["url"] for event in nodes.events(1) if event["event"] == "monitor_started"] == [url]
+
+
+@pytest.mark.parametrize("width", [390, 1280])
+def test_page_of_a_killed_leader_says_so(served, page, width):
+    nodes, _ = served
+    is_grey = "[...document.querySelectorAll('.wide, #plots')].map(part => getComputedStyle(part).filter === 'grayscale(1)')"
+    page.size(width, 800)
+    nodes.kill(1)
+    page.wait("$('summary').className === 'bad'")
+    assert page.text("title") == "Node 1 does not answer"
+    assert page.run("document.title").startswith("Node 1 does not answer")
+    assert all(page.run(is_grey))
+    page.wait(r"Number($('summary').textContent.match(/The data below is (\d+) seconds old/)?.[1]) >= 3")
+    assert page.run("document.documentElement.scrollWidth") <= width
+
+    nodes.start()
+    page.wait("document.title.startsWith('Node 1 leads')")
+    assert page.text("title") == "Node 1 is the leader"
+    assert "old" not in page.text("summary")
+    assert not any(page.run(is_grey))
+
+
+@pytest.mark.parametrize(
+    "selector", ["#title", "#nodes td:nth-child(2)", "#problems li:last-child", "#events tr:last-child .text"]
+)
+def test_update_keeps_selected_text(page, selector):
+    """The rest of the page still changes, and rows before the selected one come and go."""
+    page.run(
+        """fetch('cluster').then(response => response.json()).then(state => {
+          window.state = {...state, problems: ['first problem', 'second problem']};
+          window.fetch = async () => Response.json(window.state);
+        })"""
+    )
+    page.wait("$('problems').textContent.includes('second problem')")
+    selected = page.run(
+        f"(text => getSelection().setBaseAndExtent(text, 1, text, 9))(document.querySelector({selector!r}).firstChild),"
+        "getSelection().toString()"
+    )
+    assert len(selected) == 8
+    page.run(
+        "state.problems.shift(); state.nodes[0].last_index = 777;"
+        "state.events.push({time_s: state.time_s, level: 'info', text: 'a new event'})"
+    )
+    page.wait("$('events').rows[0].textContent.includes('a new event')")
+    assert page.run("getSelection().toString()") == selected
+    assert page.text("problems") == "second problem"
+    assert "777" in page.text("nodes")
+    assert page.run("[...$('events').rows].map(row => row.cells[1].textContent)") == page.run(
+        "state.events.map(event => event.text).reverse()"
+    )
