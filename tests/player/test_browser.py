@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from docs.runs import RUNS, page_of
 from support.browser import Page, browser
 from tests.player.runs import HOSTILE, hostile_trace, trace_with_a_violation
 from totora.cli.commands.replay import failures_of
@@ -93,6 +95,97 @@ def test_notes_lead_through_a_run(page: Page, tmp_path: Path) -> None:
     page.press("N")
     assert page.text("why") == "one"
     assert page.run("document.documentElement.scrollWidth") == 390
+
+
+@pytest.fixture(scope="module")
+def election(tmp_path_factory):
+    """The address of a run with notes and with messages that arrive or are lost."""
+    file = tmp_path_factory.mktemp("election") / "run.html"
+    file.write_text(page_of(RUNS["election"]), "utf-8")
+    return file.as_uri()
+
+
+ARROWS = """{
+  // Take the lines from the drawing, so that the test does not repeat how the player computes them.
+  const { ctx } = timeline, lines = [];
+  for (const message of run.crossing(0, run.rows.length)) {
+    const points = [];
+    ctx.moveTo = ctx.lineTo = (x, y) => points.push([x, y]);
+    timeline.drawMessage(message);
+    const [[x1, y1], [x2, y2]] = points;
+    lines.push([(x1 + x2) / 2, (y1 + y2) / 2, run.messages.sent[message], run.messages.received[message]]);
+  }
+  delete ctx.moveTo;
+  delete ctx.lineTo;
+  // Notes and the dots of events are drawn over the arrows.
+  lines.filter(([x, y]) => {
+    const row = Math.floor(y / ROW), event = run.rows[row];
+    const toDot = Math.hypot(x - timeline.x(run.lane.get(run.at[event])), y - (run.rowOf[event] + 0.5) * ROW);
+    return run.kinds[event] !== NOTE && toDot >= 8;
+  });
+}"""
+"""The middle of each arrow, with the events that sent and received its message."""
+
+
+def click_timeline(page, x, y):
+    """Scroll to a point of the timeline, click on it, and return the chosen event."""
+    page.run(f"timeline.view.scrollTop = {y} - 100")
+    page.click(
+        *page.run(
+            f"(box => [box.x + {x}, box.y + {y} - timeline.top()])(at('canvas').getBoundingClientRect())"
+        )
+    )
+    return page.run("current")
+
+
+@pytest.mark.parametrize("width", [390, 1280])
+def test_click_on_an_arrow_selects_its_message(page, election, width):
+    page.size(width, 800)
+    page.open(election)
+    arrows = page.run(ARROWS)
+    assert len(arrows) > 30
+    for x, y, *_ in arrows:
+        # Two arrows may cross in their middles.
+        events = {
+            event
+            for *middle, sent, received in arrows
+            if math.dist(middle, (x, y)) < 2
+            for event in (sent, received)
+        }
+        assert click_timeline(page, x, y) in events
+        assert page.run("isShown(current)")
+
+
+def test_click_on_a_dot_selects_its_event_although_arrows_begin_there(page, election):
+    page.size(1280, 800)
+    page.open(election)
+    dots = page.run(
+        "run.rows.filter(event => run.sentBy.has(event))"
+        ".map(event => [event, timeline.x(run.lane.get(run.at[event])), (run.rowOf[event] + 0.5) * ROW])"
+    )
+    assert len(dots) > 10
+    for event, x, y in dots:
+        assert click_timeline(page, x + 2, y + 2) == event
+
+
+@pytest.mark.parametrize("control", ["note", "election", "forward", "back", "routine"])
+def test_space_plays_after_a_click(page, election, control):
+    page.size(1280, 800)
+    page.open(election)
+    page.click_on(control)
+    page.press(" ", " ")
+    assert "Pause" in page.text("play")
+
+
+def test_space_presses_a_button_that_the_keyboard_has_reached(page, election):
+    page.open(election)
+    page.run("at('note').focus()")
+    notes = {page.text("why")}
+    for _ in range(2):
+        page.press(" ", " ")
+        notes.add(page.text("why"))
+    assert len(notes) == 3
+    assert "Play" in page.text("play")
 
 
 def test_long_texts_continue_on_the_next_row(page: Page, tmp_path: Path) -> None:

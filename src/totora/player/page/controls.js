@@ -97,6 +97,10 @@ addEventListener('keydown', pressed => {
   const action = KEYS[pressed.key];
   if (action) { pressed.preventDefault(); action(); }
 });
+// A control would keep the focus after a click, and take the next space. `detail` is 0 if a key has pressed it.
+addEventListener('click', click => {
+  if (click.detail && click.target.matches('button, summary, #routine')) at('timeline').focus({ preventScroll: true });
+});
 at('back').onclick = () => { pause(); step(-1); };
 at('forward').onclick = () => { pause(); step(1); };
 at('play').onclick = play;
@@ -115,6 +119,7 @@ at('election').disabled = run.next(-1, 1, isElection) < 0;
 at('note').hidden = !run.kinds.includes(NOTE);
 at('failure').hidden = !run.kinds.includes(FAILURE);
 document.body.classList.toggle('embedded', self !== top);
+document.body.style.setProperty('--nodes', run.ids.length);
 timeline.layout();
 // Begin where there is something to say.
 choose([FAILURE, NOTE].map(kind => run.kinds.indexOf(kind)).find(event => event >= 0) ?? run.rows[0]);

@@ -10,7 +10,12 @@ function element(name, text, kind) {
 }
 
 class Panel {
-  constructor(run) { this.run = run; }
+  constructor(run) {
+    this.run = run;
+    // Lists of members need several lines, which are worth their room only if the members change.
+    const lists = new Set(Object.values(run.internal).filter(label => label.startsWith('members')));
+    this.wrappedLabels = lists.size > 1 ? lists : new Set();
+  }
 
   show(event) {
     const { run } = this, kind = run.kinds[event], rule = run.rules[run.rule[event]];
@@ -85,7 +90,10 @@ class Panel {
     if (term === undefined) return element('td');
     const label = this.run.labels[key] ?? this.run.internal[key];
     const cell = element('td', undefined, index <= commit ? 'entry committed' : 'entry');
-    cell.append(element('b', term), element('small', label));
+    // No-break spaces keep each list on one line, if it fits.
+    const content = this.wrappedLabels.has(label)
+      ? element('small', label.replace(/(\d) (?=\d)/g, '$1\u00a0'), 'wrapped') : element('small', label);
+    cell.append(element('b', term), content);
     cell.title = `entry ${index} of term ${term}${label === undefined ? '' : ': ' + label}, ${index <= commit ? 'committed' : 'not known to be committed'}`;
     cell.style.setProperty('--term', colourOf(term));
     return cell;

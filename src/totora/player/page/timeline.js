@@ -1,5 +1,6 @@
 // Draws the visible part of the timeline on a canvas. One row for each event, one lane for each node, the text beside them.
 const ROW = 26, TOP = 26, HEIGHT_MAX = 12e6, LINES_MAX = 3;
+const DOT_REACH = 8, ARROW_REACH = 5;  // pixels by which a click may miss
 const COLOURS = {
   light: ['#8a9099', '#2f6fd0', '#c2410c', '#15803d', '#a21caf', '#0e7490', '#a16207', '#be123c', '#6d28d9'],
   dark: ['#7d858f', '#7fb0f7', '#fb9a5b', '#6fd08c', '#e58af0', '#5fd0e2', '#e6c04d', '#fb8ba0', '#b79cff'],
@@ -15,6 +16,12 @@ function colourOf(term) {
 // Notes and failures take the whole width.
 const isWide = kind => kind === NOTE || kind === FAILURE;
 
+function distanceToLine(x, y, [x1, y1, x2, y2]) {
+  const dx = x2 - x1, dy = y2 - y1;
+  const along = Math.max(0, Math.min(1, ((x - x1) * dx + (y - y1) * dy) / (dx * dx + dy * dy)));
+  return Math.hypot(x - x1 - along * dx, y - y1 - along * dy);
+}
+
 class Timeline {
   constructor(run, choose) {
     this.run = run;
@@ -27,9 +34,26 @@ class Timeline {
     this.view.addEventListener('scroll', () => this.request());
     new ResizeObserver(() => this.layout()).observe(this.view);
     this.canvas.addEventListener('click', click => {
-      const row = Math.floor((click.offsetY + this.top()) / ROW);
-      if (row < run.rows.length) choose(run.rows[row]);
+      const event = this.eventAt(click.offsetX, click.offsetY + this.top());
+      if (event !== undefined) choose(event);
     });
+  }
+
+  // The event that a click means: that of the nearest arrow, or else that of the row.
+  eventAt(x, y) {
+    const { run } = this, row = Math.floor(y / ROW), event = run.rows[row];
+    // Notes and dots are drawn over the arrows.
+    const toDot = Math.hypot(x - this.x(run.lane.get(run.at[event])), y - (run.rowOf[event] + 0.5) * ROW);
+    if (isWide(run.kinds[event]) || toDot < DOT_REACH) return event;
+    let nearest = null, least = ARROW_REACH;
+    for (const message of run.crossing(row - 1, row + 1)) {
+      const ends = this.endsOf(message), distance = ends ? distanceToLine(x, y, ends) : Infinity;
+      if (distance < least) [nearest, least] = [message, distance];
+    }
+    if (nearest === null) return event;
+    // The receiving event is about this message alone, but it may be hidden, or the message may never arrive.
+    const received = run.messages.received[nearest];
+    return run.rows[run.rowOf[received]] === received ? received : run.messages.sent[nearest];
   }
 
   layout() {
@@ -173,17 +197,20 @@ class Timeline {
     }
   }
 
+  // The arrow of a message as [x1, y1, x2, y2], or null if its receiver has no lane.
+  endsOf(message) {
+    const { run } = this, { sent, received, from, to } = run.messages, lane = run.lane.get(to[message]);
+    if (lane === undefined) return null;
+    const x1 = this.x(run.lane.get(from[message])), x2 = this.x(lane), y1 = (run.rowOf[sent[message]] + 0.5) * ROW;
+    if (received[message] < 0) return [x1, y1, x1 + (x2 - x1) * 0.6, y1 + ROW * 0.7];
+    return [x1, y1, x2, (run.rowOf[received[message]] + 0.5) * ROW];
+  }
+
   drawMessage(message) {
-    const { ctx, run } = this, { sent, received, from, to, fate } = run.messages;
-    const x1 = this.x(run.lane.get(from[message])), lane = run.lane.get(to[message]);
-    if (lane === undefined) return;
-    let x2 = this.x(lane), y1 = (run.rowOf[sent[message]] + 0.5) * ROW, y2;
-    const state = run.states[run.state[sent[message]]];
+    const { ctx, run } = this, { sent, received, fate } = run.messages, ends = this.endsOf(message);
+    if (!ends) return;
+    const [x1, y1, x2, y2] = ends, state = run.states[run.state[sent[message]]];
     const how = fate[message], isOpen = received[message] < 0;
-    if (isOpen) {
-      x2 = x1 + (x2 - x1) * 0.6;
-      y2 = y1 + ROW * 0.7;
-    } else y2 = (run.rowOf[received[message]] + 0.5) * ROW;
     const chosen = sent[message] === this.selected || received[message] === this.selected;
     ctx.globalAlpha = chosen ? 1 : 0.55;
     ctx.strokeStyle = ctx.fillStyle = how === LOST ? this.colour('bad') : how === LATE || how === TWICE ? this.colour('late') : colourOf(state[TERM]);
