@@ -82,7 +82,8 @@ class Project:
             f"{name}=" for name in ["READY", "COMPILED", "CLIENTS", "SQLITES", "DJANGO", "S3", "SURROUNDINGS"]
         ]
         # The variables of the make that runs this test must not reach the inner one.
-        env = {name: os.environ[name] for name in ("PATH", "TOTORA_TEST_RUN")} | {
+        env = {
+            "PATH": os.environ["PATH"],
             "FAULTS": faults,
             "PYTEST_ADDOPTS": "-p xdist.plugin --basetemp=build/temporary",
             "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
