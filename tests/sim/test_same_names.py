@@ -5,7 +5,7 @@ from dataclasses import make_dataclass
 import pytest
 
 from support.ports import free_addresses
-from totora import InvalidRequest, Node
+from totora import InvalidRequest, Node, Objects
 from totora.objects import Dict
 from totora.sim import Cluster
 
@@ -45,6 +45,15 @@ def test_two_classes_of_one_release_are_kept_apart():
     order, refund = created("orders"), created("refunds")
     with Cluster(1, entry_type=tuple[order, refund]) as cluster, pytest.raises(InvalidRequest, match=REFUSAL):
         cluster.start().propose((refund(1), refund(2)))
+
+
+def test_classes_of_two_attached_objects_are_kept_apart():
+    order, refund = created("orders"), created("refunds")
+    with Cluster(1, machine=lambda: Objects([Dict(order, "orders"), Dict(refund, "refunds")])) as cluster:
+        orders = cluster.start().attach(Dict(order, "orders"))
+        cluster.attach(Dict(refund, "refunds")).put.wait("a", refund(5))
+        with pytest.raises(InvalidRequest, match=REFUSAL):
+            orders.put.wait("a", refund(5))
 
 
 def test_caller_may_use_the_classes_of_an_earlier_release():
