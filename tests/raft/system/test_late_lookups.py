@@ -83,8 +83,9 @@ def test_old_surplus_and_quick_answers_are_not_kept(names, limit, value, monkeyp
     run(scenario())
 
 
-@pytest.mark.parametrize("others", [[HERE, HERE], ["a.test", "b.test"]])
-def test_command_does_not_wait_for_the_name_of_one_lost_host(names, others, monkeypatch):
+@pytest.mark.slow
+@pytest.mark.parametrize("others", [[HERE], ["a.test"], [HERE, HERE, "a.test"]])
+def test_command_waits_for_slow_names_but_not_for_one_that_hangs(names, others, monkeypatch):
     may_end = threading.Event()
 
     def hang_for_one(name, *rest):
@@ -99,6 +100,7 @@ def test_command_does_not_wait_for_the_name_of_one_lost_host(names, others, monk
         await eventually("the lookup ends", lambda: not resolving._pending)
 
     monkeypatch.setattr(socket, "getaddrinfo", hang_for_one)
+    monkeypatch.setattr(resolving, "SECOND_SERVER_S", 2.0)
     run(scenario())
 
 
