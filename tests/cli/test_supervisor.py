@@ -326,7 +326,7 @@ def test_process_group_is_stopped_without_subreaper():
 
 WITH_LONG_GRACE = f"""
 from support import long_timeouts
-from totora.cli.commands import lock
+from totora.cli.classes import lock
 assert lock.GRACE_S
 lock.GRACE_S = {LONG_S}
 long_timeouts.main()
