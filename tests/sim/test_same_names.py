@@ -5,7 +5,8 @@ from dataclasses import make_dataclass
 import pytest
 
 from support.ports import free_addresses
-from totora import InvalidRequest, Node, Objects
+from totora import InvalidRequest, Node
+from totora.machines import Objects
 from totora.objects import Dict
 from totora.sim import Cluster
 
