@@ -154,7 +154,13 @@ VALUES = {
         [converted(Reset(), Dim), converted(Clear(), Dim), converted(Dim(Door.OPEN), Level, Door)],
     ),
     "typed dictionary": (Items, [*kept({"items": [1]}), converted(Order([1]), Items)]),
-    "typed dictionary beside plain data": (tuple[Items, Any], [converted((Order([1]), 1), Items, Order)]),
+    "typed dictionary beside plain data": (
+        tuple[Items, Any],
+        [
+            converted((Order([1]), 1), Items, Order),
+            Case(({"items": [1]}, Order([2])), ({"items": [1]}, {"items": [2]}), "Order arrives as dict"),
+        ],
+    ),
     "plain data beside a record": (tuple[Add, Any], [converted((Remove([1]), Order([1])), Add, Remove)]),
     "scalars": (
         tuple[date, datetime, Decimal, Level, bytearray],

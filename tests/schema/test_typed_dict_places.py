@@ -1,0 +1,63 @@
+"""A record is refused for a `TypedDict` wherever the annotation has one, and nowhere else."""
+
+from dataclasses import dataclass, make_dataclass
+from itertools import product
+from typing import Annotated, Any, NamedTuple, TypedDict
+
+import msgspec
+import pytest
+
+from totora import InvalidRequest
+from totora.raft.wire.entries import EntryCodec
+
+
+class Filter(TypedDict, total=False):
+    user: str
+
+
+@dataclass
+class Login:
+    user: str
+
+
+def in_record(kind):
+    return kind, lambda value: kind(part=value)
+
+
+def in_tagged_union(hint):
+    kind = msgspec.defstruct("One", [("part", hint)], tag=True)
+    return kind | msgspec.defstruct("Other", [("part", Filter)], tag=True), kind
+
+
+PLACES = {
+    "optional": lambda hint: (hint | None, lambda value: value),
+    "annotated": lambda hint: (Annotated[hint, msgspec.Meta(title="part")], lambda value: value),
+    "list": lambda hint: (list[hint], lambda value: [value]),
+    "tuple": lambda hint: (tuple[int, hint], lambda value: (1, value)),
+    "tuple of any length": lambda hint: (tuple[hint, ...], lambda value: (value,)),
+    "dict": lambda hint: (dict[str, hint], lambda value: {"a": value}),
+    "typed dict": lambda hint: in_record(TypedDict("Outer", {"part": hint})),
+    "named tuple": lambda hint: in_record(NamedTuple("Pair", [("part", hint)])),
+    "dataclass": lambda hint: in_record(make_dataclass("Box", [("part", hint)])),
+    "renamed field": lambda hint: in_record(msgspec.defstruct("Box", [("part", hint)], rename="upper")),
+    "tagged union": in_tagged_union,
+}
+PATHS = [*((name,) for name in PLACES), *product(["list", "dataclass"], PLACES)]
+
+
+def encode_at(path, hint):
+    """Encode a `Login` at a place with this annotation, beside a `Filter` and `Any`. Return the warnings."""
+    value, warnings = Login("ann"), []
+    for name in path:
+        hint, wrap = PLACES[name](hint)
+        value = wrap(value)
+    EntryCodec(tuple[hint, Filter, Any], warn=warnings.append).encode((value, {}, 1))
+    return warnings
+
+
+@pytest.mark.parametrize("path", PATHS, ids=" in ".join)
+def test_only_the_annotation_at_its_place_decides(path):
+    with pytest.raises(InvalidRequest, match="Login arrives as Filter"):
+        encode_at(path, Filter)
+    (warning,) = encode_at(path, Any)
+    assert "Login arrives as dict" in warning
