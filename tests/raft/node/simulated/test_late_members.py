@@ -157,7 +157,7 @@ def test_command_waits_until_its_timeout_and_says_for_what(timeout_s, ended_s, m
     ended = CliRunner().invoke(members.members, words, catch_exceptions=False)
     assert ended.exit_code == (timeout_s < 100), ended.output
     assert "node 2 does not answer" in ended.output
-    assert ("to finish" if ended.exit_code else "must execute it") in ended.output
+    assert ("to finish" if ended.exit_code else "must execute these") in ended.output
 
 
 class Total:
