@@ -31,10 +31,9 @@ def test_pages_have_the_rate_of_each_system():
     assert "SQLite methods | 2.00 | 4.00 | 6.00 | 5.00 |" in databases(results)
     sentences = " ".join(opening(results).split())
     assert "4.00 with psycopg, rqlite answers 6.00 and dqlite answers 5.00 with weaker reads." in sentences
-    assert (
-        "answers 1.00 mixed reads and writes per second. Replicated PostgreSQL, whose reads are weaker, answers 3.00 with Django"
-        in sentences
-    )
+    assert "answers 2.00 mixed reads and writes per second." in sentences
+    assert "| 7.00 | 3.00 |" in shop(results)
+    assert "classes" not in sentences, "only the appendix has their figures"
 
 
 @pytest.mark.parametrize(
