@@ -1,6 +1,6 @@
 """A record is refused for a `TypedDict` wherever the annotation has one, and nowhere else."""
 
-from dataclasses import dataclass, make_dataclass
+from dataclasses import dataclass, field, make_dataclass
 from itertools import product
 from typing import Annotated, Any, NamedTuple, TypedDict
 
@@ -29,6 +29,11 @@ def in_tagged_union(hint):
     return kind | msgspec.defstruct("Other", [("part", Filter)], tag=True), kind
 
 
+def in_plain_data(wrap, **options):
+    """The caller sends plain data in place of a struct."""
+    return lambda hint: (msgspec.defstruct("Box", [("part", hint)], **options), wrap)
+
+
 PLACES = {
     "optional": lambda hint: (hint | None, lambda value: value),
     "annotated": lambda hint: (Annotated[hint, msgspec.Meta(title="part")], lambda value: value),
@@ -41,6 +46,9 @@ PLACES = {
     "dataclass": lambda hint: in_record(make_dataclass("Box", [("part", hint)])),
     "renamed field": lambda hint: in_record(msgspec.defstruct("Box", [("part", hint)], rename="upper")),
     "tagged union": in_tagged_union,
+    "dict for a struct": in_plain_data(lambda value: {"PART": value}, rename="upper"),
+    "list for a struct": in_plain_data(lambda value: [value], array_like=True),
+    "list for a tagged struct": in_plain_data(lambda value: ["Box", value], array_like=True, tag=True),
 }
 PATHS = [*((name,) for name in PLACES), *product(["list", "dataclass"], PLACES)]
 
@@ -61,3 +69,21 @@ def test_only_the_annotation_at_its_place_decides(path):
         encode_at(path, Filter)
     (warning,) = encode_at(path, Any)
     assert "Login arrives as dict" in warning
+
+
+@dataclass
+class Tree:
+    children: "list[Tree]" = field(default_factory=list)
+    parent: "Tree | None" = None
+    filter: Filter | None = None
+    note: Any = None
+
+    def __post_init__(self):
+        for child in self.children:
+            child.parent = self
+
+
+def test_search_ends_although_a_decoded_record_refers_to_its_parent():
+    warnings = []
+    EntryCodec(Tree, warn=warnings.append).encode({"children": [{}], "note": Login("ann")})
+    assert len(warnings) == 1
