@@ -98,6 +98,8 @@ def run(case: Case, count: int) -> tuple[bool, str]:
         closing(Cuts(cluster, 1 if proof else count, case.shares)) as cuts,
     ):
         if proof:
+            # Nodes that have lost their logs serve only if all run, so a majority could not show the lost writes.
+            cuts.starts_all = True
             cluster.steps.observers.append(
                 lambda step: Answer.SKIP if re.search(proof.skipped, step.name) else None
             )

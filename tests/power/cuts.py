@@ -31,11 +31,13 @@ class Cuts:
 
     shares: as for `Disk.tear`. Without any, the cuts are not torn.
     repeat: the operator's commands that a cut may have interrupted, if the scenario has any. They need all nodes.
+    starts_all: whether all nodes start before the writes are checked, instead of a majority.
     checked: the number of cuts that the cluster has survived.
     """
 
     def __init__(self, cluster: Cluster, count: int, shares: Sequence[float]) -> None:
         self.repeat: Callable[[], None] | None = None
+        self.starts_all = False
         self.checked = 0
         self._cluster, self._count, self._shares = cluster, count, shares
         self._kept: list[Cut] = []
@@ -96,7 +98,7 @@ class Cuts:
         for id, image in cut.images.items():
             cluster.disks[id].boot(image)
         # Any majority must have all writes, so the other node starts late. But a cluster needs all nodes to form.
-        needs_all = self.repeat is not None or not cut.acknowledged
+        needs_all = self.starts_all or self.repeat is not None or not cut.acknowledged
         late = [] if needs_all else random.sample(cluster.ids, len(cluster.ids) // 2)
         cluster.start(*(id for id in cluster.ids if id not in late))
         cluster.require_writes(cut.acknowledged)
