@@ -1,7 +1,7 @@
 """A record is refused for a `TypedDict` wherever the annotation has one, and nowhere else."""
 
 from dataclasses import dataclass, field, make_dataclass
-from itertools import product
+from itertools import count, product
 from typing import Annotated, Any, NamedTuple, TypedDict
 
 import msgspec
@@ -34,6 +34,7 @@ def in_plain_data(wrap, **options):
     return lambda hint: (msgspec.defstruct("Box", [("part", hint)], **options), wrap)
 
 
+NUMBERS = count()
 PLACES = {
     "optional": lambda hint: (hint | None, lambda value: value),
     "annotated": lambda hint: (Annotated[hint, msgspec.Meta(title="part")], lambda value: value),
@@ -43,7 +44,8 @@ PLACES = {
     "dict": lambda hint: (dict[str, hint], lambda value: {"a": value}),
     "typed dict": lambda hint: in_record(TypedDict("Outer", {"part": hint})),
     "named tuple": lambda hint: in_record(NamedTuple("Pair", [("part", hint)])),
-    "dataclass": lambda hint: in_record(make_dataclass("Box", [("part", hint)])),
+    # The oldest msgspec cannot describe two classes with the same module and name.
+    "dataclass": lambda hint: in_record(make_dataclass(f"Box{next(NUMBERS)}", [("part", hint)])),
     "renamed field": lambda hint: in_record(msgspec.defstruct("Box", [("part", hint)], rename="upper")),
     "tagged union": in_tagged_union,
     "dict for a struct": in_plain_data(lambda value: {"PART": value}, rename="upper"),
