@@ -38,6 +38,7 @@ class Guest:
 VALUES = [
     (Role.GUEST, Plan.PAID),
     (Level.LOW, Size.LARGE),
+    (Role.GUEST, Enum("Alias", {"LARGE": Size.LARGE}).LARGE),
     (User(1), Group(2)),
     (User(1), Admin(2)),
     (User(1), Guest()),
@@ -134,9 +135,16 @@ def test_record_may_give_a_part_its_class_again():
     @dataclass
     class Login:
         user: Any
+        note: Any = None
 
         def __post_init__(self):
             if isinstance(self.user, dict):
                 self.user = User(**self.user)
 
-    encode(Login, Login(User(1)))
+    user, warnings = User(1), []
+    encode(Login, Login(user))
+    EntryCodec(Login, warn=warnings.append).encode(Login(user, note=user))
+    (warning,) = warnings
+    assert "User arrives as dict" in warning
+    with pytest.raises(InvalidRequest, match="Group arrives as User"):
+        encode(Login, Login(Group(1)))
