@@ -194,7 +194,7 @@ def test_refused_job_without_await_is_logged(entrance, caplog):
     async def scenario():
         async with opened(entrance) as objects:
             objects["Queue"].put(7)
-            gc.collect(0)
+            gc.collect()
             assert "Queue.put was neither awaited nor waited for" in caplog.text
 
     run(scenario())
