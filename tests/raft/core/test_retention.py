@@ -16,8 +16,8 @@ from .cluster import Cluster
 from .snapshots import STEP_BYTES
 
 
-def plain(*, keep_until_trimmed=False):
-    settings = Settings(snapshot_bytes=STEP_BYTES, keep_until_trimmed=keep_until_trimmed)
+def plain(*, keep_until_trimmed=False, kind=Settings):
+    settings = kind(snapshot_bytes=STEP_BYTES, keep_until_trimmed=keep_until_trimmed)
     c = Cluster(3, settings=settings, is_founded=True, is_plain=True)
     c.elect(1)
     c.deliver()
@@ -66,6 +66,25 @@ def test_limit_keeps_entries_until_it_rises():
     assert c.nodes[1].log.base_index == 0
     c.step(1, ev.CompactionLimited(c.nodes[1].log.last_index))
     assert c.nodes[1].log.base_index > 0
+
+
+@pytest.mark.parametrize("snapshots_max", [1, 4, 5, SNAPSHOTS_MAX])
+@pytest.mark.parametrize("untrimmed", [0, 20])
+def test_stuck_follower_does_not_stop_the_compaction(snapshots_max, untrimmed):
+    """The simulator lowers the number of snapshots, by which the leader measures how far a follower may lag."""
+
+    class FewSnapshots(Settings):
+        def threshold(self, default):
+            return snapshots_max if default == SNAPSHOTS_MAX else default
+
+    c = plain(keep_until_trimmed=untrimmed > 0, kind=FewSnapshots)
+    append(c, *[400] * 8)
+    c.hold(3)
+    stuck_index = c.nodes[1].commit_index
+    for _ in range(80):
+        append(c, 400)
+        c.step(1, ev.Trimmed(max(1, c.nodes[1].commit_index - untrimmed)))
+    assert c.nodes[1].log.base_index > stuck_index
 
 
 def test_follower_gets_the_oldest_snapshot():

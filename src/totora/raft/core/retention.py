@@ -20,10 +20,11 @@ SNAPSHOTS_MAX: Final = 32
 A longer log has them further apart, so it is deleted in larger steps.
 """
 
-SNAPSHOTS_MIN: Final = 3
+SNAPSHOTS_MIN: Final = 4
 """The fewest snapshots that a log without a state machine may be limited to.
 
-It needs the oldest, the newest, and the one to which it is compacted next.
+It needs the oldest, the newest, and two between them, because a leader keeps the oldest for a slow follower until two later
+ones allow a compaction.
 """
 
 
