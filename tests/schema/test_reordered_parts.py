@@ -84,6 +84,13 @@ def encode(hint, value):
     EntryCodec(hint, warn=pytest.fail).encode(value)
 
 
+def warning_for(hint, value):
+    warnings = []
+    EntryCodec(hint, warn=warnings.append).encode(value)
+    (warning,) = warnings
+    return warning
+
+
 @pytest.mark.parametrize("path", PATHS, ids=lambda path: " in ".join((*path, "set")))
 def test_one_wrong_class_is_found_at_each_place_of_an_item(path):
     for right, wrong in VALUES:
@@ -141,10 +148,75 @@ def test_record_may_give_a_part_its_class_again():
             if isinstance(self.user, dict):
                 self.user = User(**self.user)
 
-    user, warnings = User(1), []
+    user = User(1)
     encode(Login, Login(user))
-    EntryCodec(Login, warn=warnings.append).encode(Login(user, note=user))
-    (warning,) = warnings
-    assert "User arrives as dict" in warning
-    with pytest.raises(InvalidRequest, match="Group arrives as User"):
-        encode(Login, Login(Group(1)))
+    assert "User arrives as dict" in warning_for(Login, Login(user, note=user))
+    assert "Group arrives as dict" in warning_for(Login, Login(Group(1)))
+
+
+@dataclass(frozen=True)
+class Message:
+    """Gives its body the class that `kind` names."""
+
+    kind: str
+    body: Any
+
+    def __post_init__(self):
+        if isinstance(self.body, dict):
+            object.__setattr__(self, "body", {"user": User, "group": Group}[self.kind](**self.body))
+
+
+RESTORED = Message("user", User(1))
+NEIGHBOURS = {
+    "none": [],
+    "equal objects": [RESTORED, Message("user", User(1))],
+    "one object twice": [RESTORED, RESTORED],
+    "a dictionary": [{"kind": "user", "body": {"id": 1}}],
+    "another class": [Message("group", Group(1))],
+}
+
+
+@pytest.mark.parametrize("name", NEIGHBOURS)
+@pytest.mark.parametrize("value", [User(2), Group(2), Admin(2)], ids=repr)
+def test_restored_parts_do_not_change_the_verdict_on_another_place(name, value):
+    others, sent = NEIGHBOURS[name], type(value).__name__
+    assert f"{sent} arrives as dict" in warning_for(tuple[list[Message], Any], (others, value))
+    if type(value) is not User:
+        with pytest.raises(InvalidRequest, match=f"{sent} arrives as User"):
+            encode(tuple[list[Message], User], (others, value))
+
+
+@pytest.mark.parametrize("path", PATHS, ids=lambda path: " in ".join((*path, "list")))
+def test_part_may_get_its_class_again_at_each_place(path):
+    hint, value = Message, RESTORED
+    for name in path:
+        hint, wrap = PLACES[name](hint | None)
+        value = wrap(value)
+    encode(list[hint], [value, value])
+
+
+def test_restored_parts_may_move_and_get_other_keys():
+    @dataclass
+    class Inbox:
+        messages: list[Message]
+        by_role: dict[Role, Message]
+
+        def __post_init__(self):
+            self.messages.sort(key=lambda message: message.kind)
+
+    messages = [RESTORED, Message("group", Group(1))]
+    encode(Inbox, {"messages": messages, "by_role": {Role.ADMIN.value: RESTORED}})
+
+
+def test_subclass_is_refused_although_another_record_restores_it():
+    @dataclass
+    class Promotion:
+        user: User
+
+        def __post_init__(self):
+            self.user = Admin(self.user.id)
+
+    promotion = Promotion(User(1))
+    encode(list[Promotion], [promotion, promotion])
+    with pytest.raises(InvalidRequest, match="Admin arrives as User"):
+        encode(tuple[list[Promotion], User], ([promotion, promotion], Admin(2)))
