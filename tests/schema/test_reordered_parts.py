@@ -167,7 +167,7 @@ class Message:
 
 
 RESTORED = Message("user", User(1))
-NEIGHBOURS = {
+OTHER_MESSAGES = {
     "none": [],
     "equal objects": [RESTORED, Message("user", User(1))],
     "one object twice": [RESTORED, RESTORED],
@@ -176,10 +176,10 @@ NEIGHBOURS = {
 }
 
 
-@pytest.mark.parametrize("name", NEIGHBOURS)
+@pytest.mark.parametrize("name", OTHER_MESSAGES)
 @pytest.mark.parametrize("value", [User(2), Group(2), Admin(2)], ids=repr)
 def test_restored_parts_do_not_change_the_verdict_on_another_place(name, value):
-    others, sent = NEIGHBOURS[name], type(value).__name__
+    others, sent = OTHER_MESSAGES[name], type(value).__name__
     assert f"{sent} arrives as dict" in warning_for(tuple[list[Message], Any], (others, value))
     if type(value) is not User:
         with pytest.raises(InvalidRequest, match=f"{sent} arrives as User"):
