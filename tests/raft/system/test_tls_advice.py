@@ -128,7 +128,6 @@ def test_advice_for_the_certificate_of_a_peer(flaw, advice, advice_for_its_owner
 @pytest.mark.parametrize(
     ("flaw", "advice"),
     [
-        ("sha-1", "with SHA-256"),
         ("weak key", "for a stronger key"),
         ("weak CA", "by a CA with a stronger key"),
     ],
@@ -136,6 +135,17 @@ def test_advice_for_the_certificate_of_a_peer(flaw, advice, advice_for_its_owner
 def test_advice_for_the_own_certificate(flaw, advice, tmp_path):
     with pytest.raises(ConfigurationError, match=f"the certificate .* cannot be used .* {advice}"):
         tls_contexts(*files_with(flaw, tmp_path))
+
+
+def test_own_certificate_with_sha1_is_refused_with_advice(tmp_path):
+    """A recent OpenSSL loads such a certificate (its pull request 31271), so that only the handshake fails."""
+    try:
+        server, client = tls_contexts(*files_with("sha-1", tmp_path))
+    except ConfigurationError as error:
+        refusal = str(error)
+    else:
+        refusal, _ = failures(client, server)
+    assert "sign it and any intermediate CA with SHA-256" in refusal
 
 
 def test_key_of_another_algorithm_is_not_called_unreadable(tmp_path):
