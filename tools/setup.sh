@@ -66,7 +66,7 @@ bench)
     rm -f build/peers/go-raft-node # After a failed build, an outdated one would be measured.
     build_go etcd-clients . &&
         go build -C bench/systems/go -o "$PWD/build/peers/go-raft-node" . ||
-        echo 'note: etcd and the libraries for Go are not compared: they need Go 1.26 or newer' >&2
+        echo 'note: etcd and the libraries for Go are not compared: they need Go 1.27 or newer' >&2
     ;;
 rust)
     cargo build --quiet --release --manifest-path bench/systems/rust/Cargo.toml --target-dir build/peers
@@ -77,7 +77,7 @@ go)
         build_go etcd-clients . &&
             build_go etcd/etcd go.etcd.io/etcd/server/v3 &&
             build_go etcd/etcdutl go.etcd.io/etcd/etcdutl/v3 || {
-            echo "error: cannot build the Go programs in support/etcd_clients. They need Go 1.26 or newer, and the module registry." >&2
+            echo "error: cannot build the Go programs in support/etcd_clients. They need Go 1.27 or newer, and the module registry." >&2
             exit 1
         }
     fi

@@ -29,9 +29,9 @@ type etcdNode struct {
 	storage   *raft.MemoryStorage
 	disk      *wal.WAL
 	peers     transport
-	inbox     chan raftpb.Message
+	inbox     chan *raftpb.Message
 	proposals chan proposal
-	entries   []raftpb.Entry
+	entries   []*raftpb.Entry
 	waiting   []chan error
 	reads     *sharedReads
 	leads     atomic.Bool
@@ -40,8 +40,9 @@ type etcdNode struct {
 func startEtcd(id int, dir string, addresses []string) node {
 	raft.SetLogger(&raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)})
 	storage := raft.NewMemoryStorage()
-	first := raftpb.SnapshotMetadata{Index: 1, Term: 1, ConfState: raftpb.ConfState{Voters: []uint64{1, 2, 3}}}
-	check(storage.ApplySnapshot(raftpb.Snapshot{Metadata: first}))
+	members := &raftpb.ConfState{Voters: []uint64{1, 2, 3}}
+	first := &raftpb.SnapshotMetadata{Index: new(uint64(1)), Term: new(uint64(1)), ConfState: members}
+	check(storage.ApplySnapshot(&raftpb.Snapshot{Metadata: first}))
 	n := &etcdNode{
 		raw: must(raft.NewRawNode(&raft.Config{
 			// The library has no defaults. The limits of messages are those of etcd's server.
@@ -51,7 +52,7 @@ func startEtcd(id int, dir string, addresses []string) node {
 		storage:   storage,
 		disk:      must(wal.Create(zap.NewNop(), filepath.Join(dir, "wal"), nil)),
 		peers:     transport{addresses: addresses},
-		inbox:     make(chan raftpb.Message, 4096),
+		inbox:     make(chan *raftpb.Message, 4096),
 		proposals: make(chan proposal, 4096),
 		reads:     newSharedReads(),
 	}
@@ -89,7 +90,7 @@ func (n *etcdNode) run(id uint64) {
 			n.take(<-n.proposals)
 		}
 		if n.entries != nil {
-			check(n.raw.Step(raftpb.Message{Type: raftpb.MsgProp, From: id, Entries: n.entries}))
+			check(n.raw.Step(&raftpb.Message{Type: new(raftpb.MsgProp), From: &id, Entries: n.entries}))
 			n.entries = nil
 		}
 		for n.raw.HasReady() {
@@ -103,7 +104,7 @@ func (n *etcdNode) take(p proposal) {
 		p.answer <- errors.New("not the leader")
 		return
 	}
-	n.entries = append(n.entries, raftpb.Entry{Data: p.data})
+	n.entries = append(n.entries, &raftpb.Entry{Data: p.data})
 	n.waiting = append(n.waiting, p.answer)
 }
 

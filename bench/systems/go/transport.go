@@ -7,6 +7,7 @@ import (
 	"net"
 
 	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
 )
 
 // transport sends the messages of etcd's raft over TCP, each after its length.
@@ -16,13 +17,13 @@ type transport struct {
 	buffers     [3][]byte
 }
 
-func accept(listener net.Listener, inbox chan<- raftpb.Message) {
+func accept(listener net.Listener, inbox chan<- *raftpb.Message) {
 	for {
 		go read(must(listener.Accept()), inbox)
 	}
 }
 
-func read(connection net.Conn, inbox chan<- raftpb.Message) {
+func read(connection net.Conn, inbox chan<- *raftpb.Message) {
 	reader := bufio.NewReaderSize(connection, 1<<20)
 	var size [4]byte
 	for {
@@ -33,22 +34,19 @@ func read(connection net.Conn, inbox chan<- raftpb.Message) {
 		if _, err := io.ReadFull(reader, body); err != nil {
 			return
 		}
-		var m raftpb.Message
-		if err := m.Unmarshal(body); err != nil {
+		m := new(raftpb.Message)
+		if err := proto.Unmarshal(body, m); err != nil {
 			panic(err)
 		}
 		inbox <- m
 	}
 }
 
-func (t *transport) send(messages []raftpb.Message) {
+func (t *transport) send(messages []*raftpb.Message) {
 	for _, m := range messages {
-		at := m.To - 1
-		size := m.Size()
-		start := len(t.buffers[at])
-		t.buffers[at] = append(t.buffers[at], make([]byte, 4+size)...)
-		binary.LittleEndian.PutUint32(t.buffers[at][start:], uint32(size))
-		must(m.MarshalTo(t.buffers[at][start+4:]))
+		at := m.GetTo() - 1
+		t.buffers[at] = binary.LittleEndian.AppendUint32(t.buffers[at], uint32(proto.Size(m)))
+		t.buffers[at] = must(proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(t.buffers[at], m))
 	}
 	for at, buffer := range t.buffers {
 		if len(buffer) == 0 {
