@@ -1,11 +1,11 @@
 # An image with `totora serve` and `totora node`. Build it in a clone: docker build -f deploy/Dockerfile -t totora .
 # A site needs only the package in its own image (docs/guide/docker.md).
 # Start `totora run` with docker run --stop-timeout 90: the default of 10 s is shorter than --grace.
-FROM python:3.13-slim AS build
+FROM python:3.15-slim AS build
 COPY . /source
 RUN pip install --no-cache-dir --prefix=/install "/source[cli,http,speed]"
 
-FROM python:3.13-slim
+FROM python:3.15-slim
 RUN apt-get update && apt-get install -y --no-install-recommends tini && rm -rf /var/lib/apt/lists/*
 COPY --from=build /install /usr/local
 # A new volume gets the mode of this folder, so any UID can create its data directory there, such as /data/raft.

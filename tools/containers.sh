@@ -7,7 +7,7 @@
 #   tools/containers.sh test [KIND...]  what `make test-containers` runs
 #
 # These are the hosts of tools/hosts.sh, whose other commands work too. Host 10 is your computer, the balancer,
-# and registry.example.com:5000. Its only image is a stand-in for python:3.13-slim, with curl, restic and tini.
+# and registry.example.com:5000. Its only image is a stand-in for python:3.15-slim, with curl, restic and tini.
 # CONTAINERS_CACHE (default: build/containers) keeps the base system. In a build, pip finds its folder share/wheels.
 set -euo pipefail
 

@@ -29,7 +29,7 @@ SUITE=$OWN_SUITE FIRST_PACKAGES=$PACKAGES TEST=tests.deploy.hosts
 # tools/containers.sh sets this variable.
 WITH_DOCKER=${HOSTS_WITH_DOCKER-}
 if [ -n "$WITH_DOCKER" ]; then
-    # Debian 13 has Compose 2, and is also the system of python:3.13-slim. It begins with only the packages of that
+    # Debian 13 has Compose 2, and is also the system of python:3.15-slim. It begins with only the packages of that
     # image, and those that the Dockerfiles install.
     SUITE=trixie FIRST_PACKAGES=python3,python3-venv,tzdata,ca-certificates,curl,restic,tini
     TEST=tests.deploy.hosts.containers
@@ -56,7 +56,7 @@ fetch_debian() {
     mv "$CACHE/debian.new" "$CACHE/debian"
 }
 
-# The hosts cannot pull python:3.13-slim, so this file stands in for it.
+# The hosts cannot pull python:3.15-slim, so this file stands in for it. It has Debian's own Python, which is older.
 make_base_image() {
     local image=$CACHE/image
     rm -rf --one-file-system "$image"
@@ -121,7 +121,9 @@ prepare() {
     if [ "$pins" != "$(cat "$CACHE/pins" 2>/dev/null)" ]; then
         echo "$pins" >"$CACHE/pins.new"
         rm -rf "$CACHE/share/wheels"
-        python3 -m pip download --quiet --only-binary :all: --dest "$CACHE/share/wheels" --constraint "$CACHE/pins.new" \
+        # pip chooses among the pins by the Python that runs it, so that one must not be newer than that of the hosts.
+        python3 -m pip --python /usr/bin/python3 download --quiet --only-binary :all: \
+            --dest "$CACHE/share/wheels" --constraint "$CACHE/pins.new" \
             --python-version "$(chroot "$BASE" python3 -V | cut -d' ' -f2)" $WHEELS
         mv "$CACHE/pins.new" "$CACHE/pins"
     fi
@@ -229,9 +231,9 @@ end() {
 serve_images() {
     "$SELF" on 10 bash -e <<'END'
 if systemctl is-active --quiet wheels; then exit; fi
-docker image inspect python:3.13-slim >/dev/null 2>&1 ||
-    docker import --change 'ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin' /share/python.tar python:3.13-slim >/dev/null
-docker tag python:3.13-slim python:3.13-slim-trixie
+docker image inspect python:3.15-slim >/dev/null 2>&1 ||
+    docker import --change 'ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin' /share/python.tar python:3.15-slim >/dev/null
+docker tag python:3.15-slim python:3.15-slim-trixie
 echo '{version: 0.1, storage: {filesystem: {rootdirectory: /var/lib/docker-registry}}, http: {addr: "10.0.0.10:5000"}}' \
     >/etc/docker/registry/config.yml
 systemctl start docker-registry

@@ -1,18 +1,19 @@
 #!/bin/sh
 # Run the tests that depend on Python and on the dependencies (asyncio, types, files, wire format) elsewhere than in .venv:
 # on every other supported Python that is installed, and once with the lowest dependencies that pyproject.toml allows.
-# The newest Python runs the broad set of tests, the lowest dependencies the small one, and the other Pythons the smallest.
+# The newest of them runs the broad set of tests, the lowest dependencies the small one, and the other Pythons the smallest.
 # The lowest dependencies include all extras, and also run some tests of the command line and of each extra.
 # TESTS=... replaces all sets.
 # `tools/pythons.sh install` only creates the environments.
-# `tools/pythons.sh django` creates .venv-django with the newest Django, which needs Python 3.12, for tests/django.
+# `tools/pythons.sh django` creates .venv-django with Python 3.11, whose pins have the oldest supported Django, for tests/django.
 # `tools/pythons.sh test SEED` or `install SEED` uses only the environment that this number chooses, with the smallest set.
 set -eu
 
 action=${1-test}
 seed=${2-}
 newest=3.15
-supported="$newest 3.14 3.13 3.12 3.11"
+oldest=3.11
+supported="$newest 3.14 3.13 3.12 $oldest"
 conda_prefix=build/pythons/conda
 compiling=--compile
 # Searches in simulated disks and in the store of etcd take long, and use nothing that differs between versions.
@@ -40,7 +41,7 @@ for file in raft/storage/test_bit_flips raft/storage/test_crashes raft/storage/t
 done
 small="$formats tests/facade/channels/test_asyncio.py tests/facade/test_futures.py tests/facade/test_loops.py
        tests/raft/system/test_network.py tests/state/test_program.py tests/raft/links/test_tls.py"
-# These long tests run with an older Python (.venv) and with a newer one.
+# These long tests run with the Python of .venv and with one other.
 smallest=$small
 for file in classes/values/test_checksums classes/plain/test_cycles classes/ready_made/test_dictionary classes/store/test_pieces \
     classes/saving/test_restoring classes/snapshots/test_stored_types raft/wire/test_frames; do
@@ -97,10 +98,10 @@ run_tests() {
 mkdir -p build/pythons
 if [ "$action" = django ]; then
     compiling=--no-compile # The tests import only a small part of these packages.
-    if python=$(find_python 3.14 || find_python 3.13 || find_python 3.12 || { install_newest; find_python "$newest"; }); then
+    if python=$(find_python "$oldest"); then
         install .venv-django "$python" django.txt
     else
-        echo 'note: the newest Django is not tested, because it needs Python 3.12 or newer' >&2
+        echo "note: the oldest Django is not tested, because its pins are for Python $oldest" >&2
     fi
     exit
 fi
@@ -143,6 +144,7 @@ done
 # If the chosen Python is missing, the lowest dependencies take its place.
 if is_chosen lowest || [ -n "$missing" ]; then
     tests="$tests $extras"
-    run_tests lowest .venv/bin/python test.txt lowest.txt
+    # The lowest versions have no wheels for a recent Python.
+    run_tests lowest "$(find_python "$oldest" || echo .venv/bin/python)" test.txt lowest.txt
 fi
 [ -z "$missing" ] || printf '%-9s %s\n' pythons "not installed here, so not tested:$missing"

@@ -19,8 +19,7 @@ jobs:
         with:
           fetch-depth: 0 # Tests read files of earlier releases from the history.
           persist-credentials: false
-      # The newest packages may need a recent Python, but have no wheels yet for the very newest.
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.13"
+          python-version: "3.15"
       - run: make test-newest

@@ -21,7 +21,7 @@ def start_server():
     """A plain web server stands in for the node, with the ports, the network and the restart policy of the Compose file."""
     site = yaml.safe_load((DEPLOY / "compose-site.yaml").read_text())
     web = {key: site["services"]["web"][key] for key in ("ports", "restart", "init")}
-    web |= {"image": "python:3.13-slim", "command": "/usr/bin/python3 -m http.server 7000"}
+    web |= {"image": "python:3.15-slim", "command": "/usr/bin/python3 -m http.server 7000"}
     text = json.dumps({"name": site["name"], "services": {"web": web}, "networks": site["networks"]})
     variables = f"NODE_HOST={ADDRESS} NODE_ADDRESS={ADDRESS}:7000"
     on(1, f"{variables} docker compose --file - up --detach --force-recreate", stdin=text)
@@ -45,7 +45,7 @@ def state_after_reboot():
 
 
 def check_late_address():
-    on(1, f"docker import /share/python.tar python:3.13-slim; {ADD_ADDRESS}")
+    on(1, f"docker import /share/python.tar python:3.15-slim; {ADD_ADDRESS}")
     start_server()
     state = state_after_reboot()
     assert state["Status"] == "exited", "without the remedy, Docker gives up"
