@@ -15,6 +15,7 @@ from typing import Any, Final, Self
 from support.ports import free_addresses
 from support.processes import Processes
 from support.waiting import HANG_S, eventually_in_thread
+from support.web import closing_http_errors
 from totora import Address, NodeId
 
 __all__ = ["ETCD", "ETCDUTL", "GO_CLIENTS", "Cluster", "Etcd"]
@@ -103,7 +104,10 @@ class Cluster(ABC):
             json.dumps(body).encode(),
             {"Content-Type": "application/json"} | ({"Authorization": self.token} if self.token else {}),
         )
-        with urllib.request.urlopen(request, timeout=timeout_s, context=self.tls) as response:
+        with (
+            closing_http_errors(),
+            urllib.request.urlopen(request, timeout=timeout_s, context=self.tls) as response,
+        ):
             return json.load(response)
 
     def log_in(self, name: str, password: str) -> str:

@@ -8,6 +8,7 @@ import sys
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from inspect import getdoc
 from pathlib import Path
 from textwrap import dedent, indent
 from types import ModuleType
@@ -83,7 +84,7 @@ def project(tmp_path):
 
 def test_help_leads_to_an_example_that_runs(load, capsys):
     assert "help(totora.SqlDatabase)" in totora.__doc__
-    load(dedent(re.search(r"\n\n( {8}from totora.*?)\n\n {4}\S", totora.SqlDatabase.__doc__, re.DOTALL)[1]))
+    load(dedent(re.search(r"\n\n( {4}from totora.*?)\n\n\S", getdoc(totora.SqlDatabase), re.DOTALL)[1]))
     assert capsys.readouterr().out == "['Emma']\n"
 
 

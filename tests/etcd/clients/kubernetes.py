@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 from support.etcd import Cluster
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
+from support.web import closing_http_errors
 
 __all__ = ["POLL_S", "Answer", "ControlPlane", "find_programs", "is_installed"]
 
@@ -134,7 +135,7 @@ class ControlPlane:
 
     def _is_ready(self, process: subprocess.Popen[bytes]) -> bool:
         assert process.poll() is None, (self._folder / "kube-apiserver.log").read_text()[-10_000:]
-        with suppress(OSError), self._open("GET", "/readyz"):
+        with suppress(OSError), closing_http_errors(), self._open("GET", "/readyz"):
             return True
         return False
 

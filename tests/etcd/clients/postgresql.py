@@ -20,6 +20,7 @@ from support.etcd import Cluster
 from support.ports import free_addresses
 from support.postgresql import NOT_AS_ROOT, postgresql_folder
 from support.waiting import HANG_S, eventually_in_thread
+from support.web import closing_http_errors
 from tests.etcd.clients.guide import find_configuration, replace_addresses
 from tests.etcd.clients.servers import ENVIRONMENT, find_program
 
@@ -167,7 +168,10 @@ class Databases:
     def _get(self, name: str, path: str) -> dict[str, Any]:
         """Ask the Patroni process of this instance. Raises OSError."""
         address = self._addresses[int(name.removeprefix("db")), 8008]
-        with urllib.request.urlopen(f"http://{address}/{path}", timeout=REQUEST_S) as response:
+        with (
+            closing_http_errors(),
+            urllib.request.urlopen(f"http://{address}/{path}", timeout=REQUEST_S) as response,
+        ):
             answer: dict[str, Any] = json.load(response)
             return answer
 
