@@ -25,6 +25,8 @@ from tests.machinery.nodes import QUICK
 from totora import *
 from support.ports import free_addresses
 
+warnings.filterwarnings("ignore", "This process .* is multi-threaded")  # Some scripts fork on purpose.
+
 def start(folder, **others):
     return RaftNode.start(1, free_addresses(1), entry_type=str, data_dir=folder, settings=QUICK, **others)
 """
