@@ -5,7 +5,7 @@ The simulator has one thread, so neither the machine nor its database could noti
 
 from __future__ import annotations
 
-import inspect
+import sys
 from collections.abc import Callable
 from functools import cache
 from typing import Any, Final
@@ -41,9 +41,7 @@ def _watched(kind: type) -> type[Any]:
 
 def _checked(name: str) -> property:
     def get(data: StoredData) -> Any:
-        frame = inspect.currentframe()
-        caller = frame and frame.f_back
-        vars(data)["_check_access"](caller.f_code.co_name if caller else "")
+        vars(data)["_check_access"](sys._getframe(1).f_code.co_name)
         return vars(data)[name]
 
     return property(get)
