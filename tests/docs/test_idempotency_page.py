@@ -13,7 +13,7 @@ from totora.sim import Cluster
 
 def recipe(name, monkeypatch, page="idempotency"):
     monkeypatch.setitem(sys.modules, name, module := ModuleType(name))
-    exec(compile(block(guide(page), "python", f"# {name}.py"), f"<{name}>", "exec"), vars(module))  # noqa: S102
+    exec(compile(block(guide(page), "python", f"# {name}.py"), name, "exec"), vars(module))  # noqa: S102
     return module
 
 
