@@ -77,6 +77,12 @@ def _software() -> list[str]:
     for package in ("msgspec", "uvloop", "PySyncObj", "psycopg", "hiredis", "Django", "SQLAlchemy"):
         with suppress(metadata.PackageNotFoundError):
             found.append(f"{package} {metadata.version(package)}")
+    modules = (ROOT / "bench/systems/go/go.mod").read_text()
+    for name, module in (
+        ("etcd's raft", "go.etcd.io/raft/v3"),
+        ("hashicorp/raft", "github.com/hashicorp/raft"),
+    ):
+        found += [f"{name} {each}" for each in re.findall(rf"{re.escape(module)} v(\S+)", modules)]
     found += [
         f"etcd {version}" for version in re.findall(r"etcd Version: (\S+)", _output("etcd", "--version"))
     ]

@@ -15,9 +15,9 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import environment
 from tests.machinery.pages import ROOT
 
-OLDEST = ROOT / ".venv-django/bin"
+NEWEST = ROOT / ".venv-django/bin"
 LACKS = (
-    [] if OLDEST.exists() else [pytest.mark.lacks("the oldest Django, which `make setup-django` installs")]
+    [] if NEWEST.exists() else [pytest.mark.lacks("the newest Django, which `make setup-django` installs")]
 )
 
 

@@ -14,7 +14,7 @@ from itertools import product
 import pytest
 from django.db.backends.sqlite3 import _functions
 
-from tests.django.projects import LACKS, OLDEST
+from tests.django.projects import LACKS, NEWEST
 from tests.machinery.pages import ROOT
 from tests.sqlite.existing import export, restore, select
 from totora import Service, Settings
@@ -38,7 +38,7 @@ def db():
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "python",
-    [pytest.param(sys.executable, id="own"), pytest.param(OLDEST / "python", id="oldest", marks=LACKS)],
+    [pytest.param(sys.executable, id="own"), pytest.param(NEWEST / "python", id="newest", marks=LACKS)],
 )
 def test_each_function_of_django_was_checked_and_loads_without_settings(python):
     """If Django has a new function, read it, bound its time and memory, and list it in `totora.django.functions`."""

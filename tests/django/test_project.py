@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from support.ports import free_addresses
-from tests.django.projects import LACKS, OLDEST, Project
+from tests.django.projects import LACKS, NEWEST, Project
 
 SERVERS = {
     "book": "gunicorn --bind unix:http --no-control-socket --pythonpath . 'django.core.wsgi:get_wsgi_application()'",
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.slow
 @pytest.fixture(
     params=[
         pytest.param(Path(sys.executable).parent, id="own"),
-        pytest.param(OLDEST, id="oldest", marks=LACKS),
+        pytest.param(NEWEST, id="newest", marks=LACKS),
     ]
 )
 def programs(request):
@@ -63,7 +63,7 @@ def test_tests_of_the_project_leave_the_cluster_alone(project, programs):
     tables = "CREATE TABLE shop_event (name); CREATE TABLE shop_booking AS SELECT 7 AS guest"
     project.run(f"totora sql --timeout 60 --write '{tables}'")
     assert "Ran 1 test" in project.run("python manage.py test shop.tests.Undeclared")
-    if programs == OLDEST:  # Only it has pytest-django, which would change all tests of this environment.
+    if programs == NEWEST:  # Only it has pytest-django, which would change all tests of this environment.
         assert "4 passed" in project.run("python -m pytest -p no:totora --rootdir . shop/tests.py")
     else:
         assert "Ran 4 tests" in project.run("python manage.py test --keepdb")
