@@ -1,11 +1,12 @@
 #!/bin/sh
 # Run the tests that depend on Python and on the dependencies (asyncio, types, files, wire format) elsewhere than in .venv:
 # on every other supported Python that is installed, and once with the lowest dependencies that pyproject.toml allows.
-# The newest of them runs the broad set of tests, the lowest dependencies the small one, and the other Pythons the smallest.
+# The oldest Python runs the broad set of tests, or the newest one if .venv has the oldest. Both are installed if needed.
+# The lowest dependencies run the small set, and the other Pythons the smallest.
 # The lowest dependencies include all extras, and also run some tests of the command line and of each extra.
 # TESTS=... replaces all sets.
 # `tools/pythons.sh install` only creates the environments.
-# `tools/pythons.sh django` creates .venv-django with Python 3.11, whose pins have the oldest supported Django, for tests/django.
+# `tools/pythons.sh django` creates .venv-django with the oldest and the newest supported Django, for tests/django.
 # `tools/pythons.sh test SEED` or `install SEED` uses only the environment that this number chooses, with the smallest set.
 set -eu
 
@@ -13,7 +14,7 @@ action=${1-test}
 seed=${2-}
 newest=3.15
 oldest=3.11
-supported="$newest 3.14 3.13 3.12 $oldest"
+supported="$oldest $newest 3.14 3.13 3.12"
 conda_prefix=build/pythons/conda
 compiling=--compile
 # Searches in simulated disks and in the store of etcd take long, and use nothing that differs between versions.
@@ -55,7 +56,7 @@ own=$(.venv/bin/python -c 'import sys; print("%d.%d" % sys.version_info[:2])')
 
 # Print the path of the interpreter of this version, from PATH, from pyenv's folder, or as installed below.
 find_python() {
-    for candidate in "python$1" "${PYENV_ROOT:-$HOME/.pyenv}/versions/$1".*/bin/python "$conda_prefix/bin/python$1"; do
+    for candidate in "python$1" "${PYENV_ROOT:-$HOME/.pyenv}/versions/$1".*/bin/python "$conda_prefix-$1/bin/python"; do
         if "$candidate" -c 'import ensurepip, venv' 2>/dev/null; then
             echo "$candidate"
             return
@@ -64,11 +65,13 @@ find_python() {
     return 1
 }
 
-install_newest() {
-    if ! find_python "$newest" >/dev/null && command -v micromamba >/dev/null; then
-        micromamba create --yes --quiet --prefix "$PWD/$conda_prefix" --override-channels --channel conda-forge \
-            "python=$newest" >/dev/null || echo "note: micromamba cannot install Python $newest" >&2
+# Like find_python, but first install this version if it is missing.
+get_python() {
+    if ! find_python "$1" >/dev/null && command -v micromamba >/dev/null; then
+        micromamba create --yes --quiet --prefix "$PWD/$conda_prefix-$1" --override-channels --channel conda-forge \
+            "python=$1" >/dev/null || echo "note: micromamba cannot install Python $1" >&2
     fi
+    find_python "$1"
 }
 
 # install VENV PYTHON REQUIREMENTS...
@@ -76,7 +79,7 @@ install() {
     venv=$1 python=$2
     shift 2
     printf '%-9s %s\n' pythons "$action: $("$python" --version), $*"
-    [ -x "$venv/bin/python" ] || "$python" -m venv "$venv"
+    [ "$("$venv/bin/python" --version 2>/dev/null)" = "$("$python" --version)" ] || "$python" -m venv --clear "$venv"
     for requirements; do
         "$venv/bin/python" -m pip --disable-pip-version-check install --quiet --no-deps --require-hashes \
             --only-binary :all: "$compiling" --requirement "requirements/$requirements"
@@ -98,10 +101,16 @@ run_tests() {
 mkdir -p build/pythons
 if [ "$action" = django ]; then
     compiling=--no-compile # The tests import only a small part of these packages.
-    if python=$(find_python "$oldest"); then
-        install .venv-django "$python" django.txt
+    # The pins choose the release of Django by the version of Python.
+    if python=$(get_python "$oldest"); then
+        install .venv-django/oldest "$python" django.txt
     else
         echo "note: the oldest Django is not tested, because its pins are for Python $oldest" >&2
+    fi
+    if python=$(get_python "$newest" || find_python 3.14 || find_python 3.13 || find_python 3.12); then
+        install .venv-django/newest "$python" django.txt
+    else
+        echo 'note: the newest Django is not tested, because it needs Python 3.12 or newer' >&2
     fi
     exit
 fi
@@ -123,9 +132,11 @@ is_chosen() {
     case " $chosen " in *" $1 "*) ;; *) return 1 ;; esac
 }
 
-if is_chosen "$newest"; then
-    install_newest
-fi
+for version in "$oldest" "$newest"; do
+    if is_chosen "$version"; then
+        get_python "$version" >/dev/null || true
+    fi
+done
 
 # Many tests of the broad set wait for timeouts, so it gets more workers.
 tests=$broad workers=4 entries=300000
@@ -143,8 +154,11 @@ done
 [ -n "$seed" ] || tests=$small workers=2 entries=30000
 # If the chosen Python is missing, the lowest dependencies take its place.
 if is_chosen lowest || [ -n "$missing" ]; then
-    tests="$tests $extras"
-    # The lowest versions have no wheels for a recent Python.
-    run_tests lowest "$(find_python "$oldest" || echo .venv/bin/python)" test.txt lowest.txt
+    if python=$(get_python "$oldest" || find_python 3.12); then
+        tests="$tests $extras"
+        run_tests lowest "$python" test.txt lowest.txt
+    else
+        echo "note: the lowest dependencies are not tested, because they have wheels only for Python $oldest and 3.12" >&2
+    fi
 fi
 [ -z "$missing" ] || printf '%-9s %s\n' pythons "not installed here, so not tested:$missing"

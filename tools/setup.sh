@@ -40,6 +40,7 @@ find_python() {
 }
 
 # build_go PROGRAM PACKAGE. The versions are pinned in go.mod; Debian 12 and conda-forge have only etcd 3.4.
+# They stay at etcd 3.6, because totora implements the API and reads the snapshots of that release.
 build_go() {
     go build -C support/etcd_clients -ldflags=-s -o "$PWD/build/$1" "$2"
 }

@@ -15,10 +15,17 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import environment
 from tests.machinery.pages import ROOT
 
-NEWEST = ROOT / ".venv-django/bin"
-LACKS = (
-    [] if NEWEST.exists() else [pytest.mark.lacks("the newest Django, which `make setup-django` installs")]
-)
+OLDEST, NEWEST = ROOT / ".venv-django/oldest/bin", ROOT / ".venv-django/newest/bin"
+
+
+def _installed(programs):
+    name = programs.parent.name
+    lacks = pytest.mark.lacks(f"the {name} Django, which `make setup-django` installs")
+    return pytest.param(programs, id=name, marks=[] if programs.exists() else [lacks])
+
+
+PROGRAMS = [pytest.param(Path(sys.executable).parent, id="own"), _installed(OLDEST), _installed(NEWEST)]
+"""The folder `bin` of each environment. The own one has an unpinned Django under `make test-newest`."""
 
 
 class Project:

@@ -5,7 +5,6 @@ import json
 import re
 import sqlite3
 import subprocess
-import sys
 import time
 import tracemalloc
 from contextlib import closing, suppress
@@ -14,7 +13,7 @@ from itertools import product
 import pytest
 from django.db.backends.sqlite3 import _functions
 
-from tests.django.projects import LACKS, NEWEST
+from tests.django.projects import PROGRAMS
 from tests.machinery.pages import ROOT
 from tests.sqlite.existing import export, restore, select
 from totora import Service, Settings
@@ -36,19 +35,15 @@ def db():
 
 @pytest.mark.required
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "python",
-    [pytest.param(sys.executable, id="own"), pytest.param(NEWEST / "python", id="newest", marks=LACKS)],
-)
-def test_each_function_of_django_was_checked_and_loads_without_settings(python):
+@pytest.mark.parametrize("programs", PROGRAMS)
+def test_each_function_of_django_was_checked_and_loads_without_settings(programs):
     """If Django has a new function, read it, bound its time and memory, and list it in `totora.django.functions`."""
     code = (
         "from django.conf import settings; from totora.django import functions, service; "
         "print(settings.configured, functions.functions_of_django().keys() - functions.DECLARATION.functions.keys())"
     )
-    assert (
-        subprocess.check_output([python, "-c", code], cwd=ROOT / "src", text=True).strip() == "False {'sign'}"
-    )
+    printed = subprocess.check_output([programs / "python", "-c", code], cwd=ROOT / "src", text=True)
+    assert printed.strip() == "False {'sign'}"
 
 
 def test_new_function_of_django_is_not_declared(monkeypatch):

@@ -2,13 +2,12 @@
 
 import json
 import shutil
-import sys
 from pathlib import Path
 
 import pytest
 
 from support.ports import free_addresses
-from tests.django.projects import LACKS, NEWEST, Project
+from tests.django.projects import NEWEST, PROGRAMS, Project
 
 SERVERS = {
     "book": "gunicorn --bind unix:http --no-control-socket --pythonpath . 'django.core.wsgi:get_wsgi_application()'",
@@ -19,12 +18,7 @@ SERVERS = {
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture(
-    params=[
-        pytest.param(Path(sys.executable).parent, id="own"),
-        pytest.param(NEWEST, id="newest", marks=LACKS),
-    ]
-)
+@pytest.fixture(params=PROGRAMS)
 def programs(request):
     return request.param
 
@@ -63,7 +57,7 @@ def test_tests_of_the_project_leave_the_cluster_alone(project, programs):
     tables = "CREATE TABLE shop_event (name); CREATE TABLE shop_booking AS SELECT 7 AS guest"
     project.run(f"totora sql --timeout 60 --write '{tables}'")
     assert "Ran 1 test" in project.run("python manage.py test shop.tests.Undeclared")
-    if programs == NEWEST:  # Only it has pytest-django, which would change all tests of this environment.
+    if programs == NEWEST:  # The own environment lacks pytest-django, which would change all its tests.
         assert "4 passed" in project.run("python -m pytest -p no:totora --rootdir . shop/tests.py")
     else:
         assert "Ran 4 tests" in project.run("python manage.py test --keepdb")
