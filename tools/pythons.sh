@@ -21,8 +21,6 @@ compiling=--compile
 formats='tests/raft/wire tests/schema tests/state/machine tests/classes/declaring tests/classes/plain tests/classes/ready_made
          tests/classes/saving tests/classes/snapshots tests/classes/store tests/classes/values
          tests/classes/program'
-# This test keeps `close` of a machine from running, and Python warns of an open database from 3.13 on.
-formats="$formats --deselect=tests/state/machine/test_hooks.py::test_hook_whose_result_shows_that_it_has_not_run_fails"
 broad="$formats tests/raft/api/test_*.py tests/raft/client/test_*.py tests/raft/links/test_*.py tests/raft/node/test_*.py
        tests/state/test_*.py tests/raft/storage tests/raft/system tests/facade/channels tests/classes/node/test_*.py
        tests/facade/test_*.py tests/offline tests/objects/test_*.py tests/http tests/etcd --ignore=tests/etcd/clients"

@@ -90,7 +90,9 @@ def explanation(error):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("kind", "name", "helper"), CLASHES)
-def test_accidental_helper_keeps_all_writes_or_is_named(kind, name, helper, tmp_path, caplog):
+def test_accidental_helper_keeps_all_writes_or_is_named(kind, name, helper, tmp_path, caplog, request):
+    if name == "close":
+        request.getfixturevalue("unclosed_databases")
     acknowledged, problem = [], None
     try:
         run_twice(class_with(kind, **{name: HELPERS[helper]}), tmp_path, acknowledged)
