@@ -6,6 +6,7 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, run
 from tests.sqlite.shop import Ledger
 from totora import Node, RaftError, Settings
+from totora.state.stored.hooks import HOOKS
 
 pytestmark = pytest.mark.slow
 
@@ -15,6 +16,9 @@ ENDLESS = "WITH RECURSIVE up(n) AS (SELECT 1 UNION ALL SELECT n FROM up) SELECT 
 class Wrapper:
     def __init__(self, machine):
         self._machine = machine
+        # A node refuses a method of a protocol that comes only from `__getattr__`.
+        names = [name for name in (*HOOKS, "use_version") if hasattr(machine, name)]
+        vars(self).update({name: getattr(machine, name) for name in names})
 
     def applied_index(self):
         return self._machine.applied_index()
