@@ -1,6 +1,7 @@
 #!/bin/sh
 # Puts the programs that tests/surroundings needs into build/surroundings. It needs no root, and changes nothing else.
-#   agents    an environment with the tracing agents and PyInstaller, from requirements/agents.txt
+#   agents    an environment with the tracing agents, from requirements/agents.txt
+#   bundler   the same packages for PyInstaller, with Debian's Python: it needs a shared library, which conda's lacks
 #   uwsgi     Debian's uWSGI, with its plug-in for Python
 #   arm64     Debian's Python for arm64, and an emulator
 # A part that cannot be installed is left out with a note. Its tests then report what they lack.
@@ -45,15 +46,17 @@ install_msgspec() {
 folder=$top/${1-}
 case ${1-} in
 '')
-    printf '%-9s %s\n' setup 'build/surroundings: tracing agents, uWSGI and Python for arm64'
-    for part in agents uwsgi arm64; do
+    printf '%-9s %s\n' setup 'build/surroundings: tracing agents, PyInstaller, uWSGI and Python for arm64'
+    for part in agents bundler uwsgi arm64; do
         rm -rf "${top:?}/$part"
         "$0" "$part" || echo "note: cannot install build/surroundings/$part, so its tests are left out" >&2
     done
     exit
     ;;
-agents)
-    .venv/bin/python -m venv --without-pip "$folder"
+agents | bundler)
+    python=.venv/bin/python
+    [ "$1" = agents ] || python=/usr/bin/python3
+    "$python" -m venv --without-pip "$folder"
     $pip --python "$folder/bin/python" install $pinned --no-compile --requirement requirements/agents.txt
     ;;
 uwsgi)

@@ -16,6 +16,7 @@ SOURCES = f"{Path(totora.__file__).parents[1]}:{ROOT}"
 """The value of PYTHONPATH with which any Python finds totora and the tests."""
 
 AGENTS = f"{TOOLS}/agents/bin"
+PYINSTALLER = f"{TOOLS}/bundler/bin/pyinstaller"
 UWSGI = (
     *("env", "LD_LIBRARY_PATH=" + ":".join(map(str, TOOLS.glob("uwsgi/**/lib/*-linux-gnu")))),
     # uWSGI would take its standard library from the first Python in PATH.

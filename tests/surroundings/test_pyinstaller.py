@@ -6,9 +6,9 @@ import subprocess
 import pytest
 
 from support.waiting import HANG_S
-from tests.surroundings.installed import AGENTS, ROOT, needs, running
+from tests.surroundings.installed import PYINSTALLER, ROOT, needs, running
 
-pytestmark = [pytest.mark.slow, *needs("agents")]
+pytestmark = [pytest.mark.slow, *needs("bundler")]
 
 PROGRAM = """
 from importlib.resources import files
@@ -27,7 +27,7 @@ with service.testing():
 def test_bundled_program_runs_a_node(tmp_path):
     option = re.search(r"\| PyInstaller .*`(--.*?)`", (ROOT / "docs/guide/platforms.md").read_text())[1]
     (tmp_path / "program.py").write_text(PROGRAM)
-    command = [f"{AGENTS}/pyinstaller", *option.split(), "program.py"]
+    command = [PYINSTALLER, *option.split(), "program.py"]
     with running(command, tmp_path, PYINSTALLER_CONFIG_DIR=str(tmp_path)) as bundler:
         assert bundler.wait(8 * HANG_S) == 0, (tmp_path / "output").read_text()
     assert subprocess.check_output([tmp_path / "dist/program/program"], timeout=HANG_S) == b"[(42,)]\n"
