@@ -46,6 +46,8 @@ def bind(self, address):
 for module, names in ONLY_ON_LINUX.items():
     for name in names.split():
         vars(import_module(module)).pop(name, None)
+if hasattr(os, "process_cpu_count"):  # On Linux, it calls `sched_getaffinity`.
+    os.process_cpu_count = os.cpu_count
 os.__all__ = [name for name in os.__all__ if hasattr(os, name)]
 _socket.TCP_KEEPALIVE = 4  # This is TCP_KEEPIDLE of Linux.
 import_module("socket").socket.bind = bind
