@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from support.ports import free_addresses
-from tests.django.projects import NEWEST, PROGRAMS, Project
+from tests.django.projects import NEWEST, OLDEST, PROGRAMS, Project
 
 SERVERS = {
     "book": "gunicorn --bind unix:http --no-control-socket --pythonpath . 'django.core.wsgi:get_wsgi_application()'",
@@ -57,7 +57,10 @@ def test_tests_of_the_project_leave_the_cluster_alone(project, programs):
     tables = "CREATE TABLE shop_event (name); CREATE TABLE shop_booking AS SELECT 7 AS guest"
     project.run(f"totora sql --timeout 60 --write '{tables}'")
     assert "Ran 1 test" in project.run("python manage.py test shop.tests.Undeclared")
-    if programs == NEWEST:  # The own environment lacks pytest-django, which would change all its tests.
+    if programs in (
+        OLDEST,
+        NEWEST,
+    ):  # The own environment lacks pytest-django, which would change all its tests.
         assert "4 passed" in project.run("python -m pytest -p no:totora --rootdir . shop/tests.py")
     else:
         assert "Ran 4 tests" in project.run("python manage.py test --keepdb")

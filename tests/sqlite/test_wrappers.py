@@ -1,4 +1,4 @@
-"""A node treats a wrapper that passes on every attribute like the `SqliteMachine` in it."""
+"""A node treats a wrapper that has the same attributes like the `SqliteMachine` in it."""
 
 import pytest
 

@@ -7,6 +7,7 @@ import pytest
 
 from totora import ConfigurationError, Node
 from totora.sim import Cluster
+from totora.state.stored.data import StoredData
 from totora.state.stored.hooks import HOOKS
 
 IN_MEMORY = (
@@ -20,7 +21,7 @@ IN_MEMORY = (
     "skip_numbers",
 )
 STORED = ("apply", "query", "use_version", *HOOKS)
-ALWAYS_FOUND = ("apply", "query", "applied_index")
+NOT_OPTIONAL = ("apply", "query", "applied_index")
 
 
 def apply(self, command: int, index: int = 0) -> int:
@@ -50,16 +51,30 @@ def refusal(name):
     return pytest.raises(ConfigurationError, match=rf"ignore Wrapper\.{name}, .*__getattr__")
 
 
-@pytest.mark.parametrize("name", [name for name in IN_MEMORY if name not in ALWAYS_FOUND])
+@pytest.mark.parametrize("name", [name for name in IN_MEMORY if name not in NOT_OPTIONAL])
 def test_machine_in_memory_with_a_forwarded_method(name):
     with refusal(name):
         Node(1, {1: ("127.0.0.1", 1)}, machine=forwarding(IN_MEMORY, name)(), data_dir=":memory:")
 
 
-@pytest.mark.parametrize("name", [name for name in STORED if name not in ALWAYS_FOUND])
+@pytest.mark.parametrize("name", [name for name in STORED if name not in NOT_OPTIONAL])
 def test_stored_machine_with_a_forwarded_method(name):
     with refusal(name):
         Node(1, {1: ("127.0.0.1", 1)}, machine=forwarding(STORED, name)(), data_dir=":memory:")
+
+
+def test_forwarded_applied_index_does_not_make_a_machine_in_memory():
+    """Such a machine would get the whole log again at each start, although it has kept its data."""
+    with pytest.raises(ConfigurationError, match=r"ignore Wrapper\.applied_index"):
+        Node(1, {1: ("127.0.0.1", 1)}, machine=forwarding((), "applied_index")(), data_dir=":memory:")
+
+
+def test_forwarded_close_of_a_snapshot_is_called():
+    data = StoredData(forwarding(STORED, "helper")())
+    closed = []
+    data._reading = type("Proxy", (), {"__getattr__": lambda _, name: lambda: closed.append(name)})()
+    data.end_reading()
+    assert closed == ["close"]
 
 
 def test_simulator_treats_a_forwarded_method_like_a_node():
