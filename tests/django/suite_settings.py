@@ -3,6 +3,7 @@
 from functools import partial
 from unittest import expectedFailure
 
+import django
 from django.test.runner import DiscoverRunner
 from django.test.utils import iter_test_cases
 
@@ -49,7 +50,7 @@ DATABASES = {"default": {"ENGINE": "totora.django"}, "other": {"ENGINE": "django
 TEST_RUNNER = f"{__name__}.Runner"
 
 # Django's tests expect these.
-DEFAULT_AUTO_FIELD = "django.db.models.AutoField"
+DEFAULT_AUTO_FIELD = f"django.db.models.{'AutoField' if django.VERSION < (6, 0) else 'BigAutoField'}"
 PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher"]
 SECRET_KEY = "django_tests_secret_key"
 USE_TZ = False
