@@ -2,6 +2,7 @@
 
 import sys
 from contextlib import nullcontext
+from functools import wraps
 
 import pytest
 
@@ -63,10 +64,30 @@ def test_stored_machine_with_a_forwarded_method(name):
         Node(1, {1: ("127.0.0.1", 1)}, machine=forwarding(STORED, name)(), data_dir=":memory:")
 
 
-def test_forwarded_applied_index_does_not_make_a_machine_in_memory():
+def apply_with_any_arguments(self, command: int, *others) -> int:
+    return command
+
+
+@wraps(apply)
+def decorated_apply(*arguments):
+    return apply(*arguments)
+
+
+@pytest.mark.parametrize("form", [apply, apply_with_any_arguments, decorated_apply])
+def test_forwarded_applied_index_does_not_make_a_machine_in_memory(form):
     """Such a machine would get the whole log again at each start, although it has kept its data."""
+    kind = forwarding((), "applied_index")
+    kind.apply = form
     with pytest.raises(ConfigurationError, match=r"ignore Wrapper\.applied_index"):
-        Node(1, {1: ("127.0.0.1", 1)}, machine=forwarding((), "applied_index")(), data_dir=":memory:")
+        Node(1, {1: ("127.0.0.1", 1)}, machine=kind(), data_dir=":memory:")
+    with (
+        pytest.raises(ConfigurationError, match=r"ignore Wrapper\.applied_index"),
+        Cluster(1, machine=kind, seed=1) as cluster,
+    ):
+        cluster.start()
+    kind.applied_index = None
+    with Cluster(1, machine=kind, seed=1) as cluster:
+        assert cluster.start().apply(7) == 7
 
 
 def test_forwarded_close_of_a_snapshot_is_called():
