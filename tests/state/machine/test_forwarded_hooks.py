@@ -90,6 +90,22 @@ def test_forwarded_applied_index_does_not_make_a_machine_in_memory(form):
         assert cluster.start().apply(7) == 7
 
 
+def test_hidden_index_does_not_make_a_machine_in_memory():
+    kind = type(
+        "Kept", (), {"applied_index": lambda self: 0, "apply": apply_with_any_arguments, "query": query}
+    )
+    with pytest.raises(ConfigurationError, match=r"ignore Kept\.applied_index, because \*args"):
+        Node(1, {1: ("127.0.0.1", 1)}, machine=kind(), data_dir=":memory:")
+
+
+def test_property_named_applied_index_is_not_read():
+    kind = type(
+        "Counter", (), {"applied_index": property(lambda self: 1 // 0), "apply": apply, "query": query}
+    )
+    with Cluster(1, machine=kind, seed=1) as cluster:
+        assert cluster.start().apply(7) == 7
+
+
 def test_forwarded_close_of_a_snapshot_is_called():
     data = StoredData(forwarding(STORED, "helper")())
     closed = []
