@@ -6,7 +6,7 @@ import pytest
 
 from totora.errors import Compacted
 from totora.raft.core.batch import Batch, Kind
-from totora.raft.core.skipping import FAR, require_reached, resume_index, skip, skips_to
+from totora.raft.core.skipping import FAR, beyond_the_log, require_reached, resume_index, skip, skips_to
 
 DECEMBER_2027_NS = 1_827_619_200_000_000_000
 
@@ -36,3 +36,9 @@ def test_skipped_index_belongs_to_other_history() -> None:
     require_reached(batches, 1_000)
     require_reached([], 500)
     assert skips_to(Batch.build(Kind.NOOP, 3, 1_000, 1, b"")) is None
+
+
+@pytest.mark.parametrize(("position", "first_index"), [(102, 1), (100 + FAR, 1), (101 + FAR, 101)])
+def test_position_beyond_the_log_names_where_to_continue(position: int, first_index: int) -> None:
+    """A reader of a deleted log begins again. One from before a restore continues after the end."""
+    assert beyond_the_log(position, 100).first_index == first_index
