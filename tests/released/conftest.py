@@ -12,7 +12,7 @@ from tests.released.release import RELEASES, programs
 
 
 def pytest_itemcollected(item):
-    """Let CI open the data of all releases, and run the programs of the latest. Those of 0.16.0 wait for a release.
+    """Let CI open the data of all releases, and run the programs of the latest.
 
     These marks follow from the commit in the name of a case, so that a new release needs no edits of the tests.
     """

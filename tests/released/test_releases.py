@@ -8,17 +8,13 @@ import pytest
 from tests.released.release import HERE, LIVE, RELEASES, RULES_OF
 from totora.rules import OLDEST_RULES
 
-ACCEPTED_BY_0_18 = "2ec6439", "691089e"
-"""Release 0.18.0 also runs beside 0.16.0, whose feature level is that of 0.17.0."""
-
 
 def test_oldest_rules_are_those_of_the_last_release():
     assert RULES_OF[RELEASES[-1]] == OLDEST_RULES, "raise OLDEST_RULES, and delete what no stored entry needs"
 
 
 def test_only_the_last_release_runs_beside_this_one():
-    assert LIVE[-1] == RELEASES[-1]
-    assert len(LIVE) == 1 or LIVE == ACCEPTED_BY_0_18
+    assert RELEASES[-1:] == LIVE
 
 
 def test_each_folder_is_a_release():
