@@ -91,6 +91,7 @@ class InMemory:
 
 class Stored:
     is_storage_failure = None
+    snapshot_is_copy = True
     index = 0
 
     def applied_index(self) -> int:

@@ -81,6 +81,7 @@ SKIP_NUMBERS = """
 STORED = """
 class Account:
     is_storage_failure = None
+    snapshot_is_copy = True
 
     def open(self, directory):
         self.db = sqlite3.connect(directory / "account.db", isolation_level=None)

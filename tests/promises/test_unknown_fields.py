@@ -86,6 +86,7 @@ def in_memory(kind):
 def on_disk(kind):
     class Books(in_memory(kind)):
         is_storage_failure = None
+        snapshot_is_copy = True
 
         def applied_index(self) -> int:
             return 0

@@ -50,6 +50,7 @@ It has these modules:
 - `renames`: guesses what the fields or attributes that are gone have become.
 - `schema`: a description of how the values of a type are encoded, and of what they mean.
 - `schema_reader`: creates the schema of a type annotation, and checks the declarations of its classes.
+- `signatures`: reads the signatures and annotations of users' code, without requiring that the names in them exist.
 - `sizes`: refuses a value that is far too large, before it is encoded or copied.
 - `translation`: translates encoded values between the classes of a program and their stored form.
 - `type_info`: the walker over type annotations, and the fields of records.

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from enum import Enum
-from inspect import signature
 from typing import Any, Final
 
 import msgspec
@@ -18,6 +17,7 @@ from ..config import BATCH_BYTES_MAX, ENTRY_BYTES_MAX
 from ..errors import EntryTooLarge
 from .analyses import once_per_type
 from .copies import CONSTANT
+from .signatures import function_signature
 from .type_info import field_values_of
 
 ENCODED_BYTES_MAX: Final = 2 * BATCH_BYTES_MAX + ENTRY_BYTES_MAX
@@ -89,4 +89,4 @@ def _without_defaults(record: msgspec.Struct) -> list[Any]:
 
 @once_per_type
 def _default_ids(kind: Any) -> frozenset[int]:
-    return frozenset(id(each.default) for each in signature(kind).parameters.values())
+    return frozenset(id(each.default) for each in function_signature(kind).parameters.values())

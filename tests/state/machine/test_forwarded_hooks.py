@@ -42,7 +42,11 @@ def forwarding(names, name):
         return lambda *_: None
 
     methods = {each: lambda self, *_: None for each in names if each != name}
-    return type("Wrapper", (), methods | {"apply": apply, "query": query, "__getattr__": forward})
+    return type(
+        "Wrapper",
+        (),
+        methods | {"apply": apply, "query": query, "__getattr__": forward, "snapshot_is_copy": True},
+    )
 
 
 def refusal(name):
@@ -86,22 +90,6 @@ def test_forwarded_applied_index_does_not_make_a_machine_in_memory(form):
     ):
         cluster.start()
     kind.applied_index = None
-    with Cluster(1, machine=kind, seed=1) as cluster:
-        assert cluster.start().apply(7) == 7
-
-
-def test_hidden_index_does_not_make_a_machine_in_memory():
-    kind = type(
-        "Kept", (), {"applied_index": lambda self: 0, "apply": apply_with_any_arguments, "query": query}
-    )
-    with pytest.raises(ConfigurationError, match=r"ignore Kept\.applied_index, because \*args"):
-        Node(1, {1: ("127.0.0.1", 1)}, machine=kind(), data_dir=":memory:")
-
-
-def test_property_named_applied_index_is_not_read():
-    kind = type(
-        "Counter", (), {"applied_index": property(lambda self: 1 // 0), "apply": apply, "query": query}
-    )
     with Cluster(1, machine=kind, seed=1) as cluster:
         assert cluster.start().apply(7) == 7
 

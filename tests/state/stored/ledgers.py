@@ -60,6 +60,8 @@ class Ledger:
 
 
 class SavedLedger(Ledger):
+    snapshot_is_copy = True
+
     def snapshot(self):
         return iter([json.dumps(row).encode() for row in self.rows()])
 

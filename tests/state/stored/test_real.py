@@ -120,7 +120,7 @@ def test_check_of_an_upgrade_refuses_a_machine_with_its_own_files(tmp_path):
         ),
         ({"has_savepoints": lambda self: False}, "has_savepoints must be True or False"),
         ({"is_storage_failure": False}, r"calls is_storage_failure\(error\)"),
-        ({"applied_index": 0}, r"give it a method applied_index\(\)"),
+        ({"applied_index": 0}, r"define the methods applied_index\(self\)"),
     ],
 )
 def test_machine_that_cannot_work_is_refused(methods, error):

@@ -18,6 +18,7 @@ class Names:
     """Restores row by row, beginning with the index. interrupt: is called once, in the middle of a restore."""
 
     is_storage_failure = None
+    snapshot_is_copy = True
     interrupt = None
     restore_count = 0
 

@@ -46,6 +46,7 @@ from msgspec import inspect as mi
 
 from ....errors import RemoteError, describe_error
 from ....schema.analyses import once_per_type
+from ....schema.signatures import own_annotations
 from ....schema.type_info import RecordInfo, class_of, fields_of, type_info, walk
 from ....state.fingerprint.program import default_factories, is_reserved
 from ....state.fingerprint.references import each_once, module_of, wrapped_by
@@ -251,7 +252,7 @@ class Proof:
         Python calls special methods and the descriptors of fields. A known base may call whatever overrides its
         members.
         """
-        implicit = {name for base in other_bases for name in inspect.get_annotations(base)}
+        implicit = {name for base in other_bases for name in own_annotations(base)}
         for base in known_bases:
             implicit.update(vars(base))
             if base.__module__.startswith("pydantic."):
@@ -269,7 +270,7 @@ class Proof:
         """
         for name in self.names.difference(fields_of(kind)):
             values = [vars(base)[name] for base in other_bases if name in vars(base)]
-            is_declared = any(name in inspect.get_annotations(base) for base in other_bases)
+            is_declared = any(name in own_annotations(base) for base in other_bases)
             require(values or not is_declared)
             require(all(_is_code(value) or _is_settled(value) for value in values))
 
