@@ -540,6 +540,8 @@ MISUSE: dict[str, tuple[Callable[[Cluster], object], str]] = {
     "which": (lambda c: c.pause(), "no node was given"),
     "both sides": (lambda c: c.partition({1, 2}, {2, 3}), "only one group"),
     "itself": (lambda c: c.cut(1, 1), "no link from node 1 to itself"),
+    "total loss": (lambda c: c.slow(1, 2, loss=1), r"below 1, not 1: to lose all packets, use cut\(\)"),
+    "loss in percent": (lambda c: c.slow(1, 2, loss=5), "below 1, not 5"),
     "back in time": (lambda c: c.advance(-1), "not negative"),
     "no time": (lambda c: c.advance(float("nan")), "not negative"),
     "for ever": (lambda c: c.advance(float("inf")), "must be finite"),
