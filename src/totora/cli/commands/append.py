@@ -52,9 +52,9 @@ PendingAppend: TypeAlias = asyncio.Future[Sequence[Entry[str]]]
 def append(options: ClusterOptions, file: str) -> None:
     """Append the lines of FILE, or of the standard input, in their order and each exactly once.
 
-    A line is UTF-8 without null characters, has at most 1 MiB, and ends in LF or CR LF. The command succeeds when a majority
-    of the nodes has written all lines to disk. It stops at the first line that fails, and reports how many lines were appended
-    and for how many the outcome is unknown.
+    A line is UTF-8 without null characters, has at most 1 MiB, and ends in LF, CR LF or CR. The command succeeds when a
+    majority of the nodes has written all lines to disk. It stops at the first line that fails, and reports how many lines were
+    appended and for how many the outcome is unknown.
 
     --json: an object with appended, unknown, first_index, last_index and seconds, also after a failure.
     """
