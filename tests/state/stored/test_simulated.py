@@ -987,3 +987,10 @@ def test_random_run_lets_a_start_restore_empty_data():
     """In this run, a node without any command starts from a saved state."""
     report = simulate(Plan(seed=417868169725, workload="stored"))
     assert report.violation is None, report.violation
+
+
+@pytest.mark.slow
+def test_random_run_finishes_a_replay_that_began_without_members():
+    """In this run, an empty node replays old commands alone, and then learns of another member."""
+    report = simulate(Plan(seed=3071316430, workload="stored"))
+    assert report.violation is None, report.violation
