@@ -10,6 +10,7 @@ import signal
 import socket
 import sys
 import threading
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
@@ -276,6 +277,30 @@ def after_main_thread():
 
     threading.Thread(target=lambda: (threading.main_thread().join(), call())).start()
     atexit.register(call)
+
+
+def configured_nodes():
+    """Return the nodes that a service of this process would use, without connecting to them."""
+    return import_module("totora.environment").ClusterConfig().completed(os.environ).nodes
+
+
+def in_child(method, function, *arguments):
+    with ProcessPoolExecutor(1, multiprocessing.get_context(method)) as pool:
+        return pool.submit(function, *arguments).result()
+
+
+def children_of_tests():
+    """The children and grandchildren of each test get its node, wherever the first child of this process has started."""
+    method, first_child = sys.argv[2:]
+    service = import_module("totora.sqlite.default").service
+    real = configured_nodes()
+    if first_child == "before":
+        assert in_child(method, configured_nodes) == real
+    for _ in range(2):
+        with service.testing():
+            assert in_child(method, configured_nodes) == configured_nodes() != real
+            assert in_child(method, in_child, method, configured_nodes) == configured_nodes()
+    assert in_child(method, configured_nodes) == real
 
 
 def node():

@@ -1,5 +1,6 @@
 """A service in forked children, under gevent and pytest-xdist, and while its leader is killed."""
 
+import multiprocessing
 import os
 import subprocess
 import sys
@@ -38,6 +39,14 @@ def run_module(*arguments, cwd=ROOT, **variables):
 @pytest.mark.parametrize("name", ["fork", "mirror_in_children", "gevent"])
 def test_program(name):
     run_module(PROGRAMS, name)
+
+
+@pytest.mark.parametrize("first_child", ["before", "within"])
+@pytest.mark.parametrize("method", multiprocessing.get_all_start_methods())
+def test_children_of_a_test_use_its_node(method, first_child):
+    """With "forkserver", this fails if Python changes the private attribute that `child_processes` relies on."""
+    real = f"1={format_address(free_addresses(1)[1])}"  # Nothing connects.
+    run_module(PROGRAMS, "children_of_tests", method, first_child, TOTORA_NODES=real)
 
 
 @pytest.mark.parametrize("name", ["leading_in_greenlets", "leading_in_a_child"])
