@@ -1,4 +1,4 @@
-"""A node reads the parts of a snapshot before the next command, unless they come from a copy. If that is slow, it fails."""
+"""A node reads the parts of a snapshot before the next command, unless they come from a copy. If that is slow, it warns."""
 
 import asyncio
 from itertools import chain, repeat
@@ -7,7 +7,6 @@ import pytest
 
 from tests.machinery import probe
 from tests.machinery.snapshot_machines import SHARING, SNAPSHOTS, STATES, machine_of
-from totora import SnapshotFailed
 from totora.machines import Buckets
 from totora.sim.env.clock import MS
 from totora.sim.world import SEGMENT_BYTES, World
@@ -62,7 +61,7 @@ def slowly(world, count):
 
 LARGE = {
     "many bytes": (lambda world: repeat(MIB, 20), False, 20),
-    "within the time": (lambda world: slowly(world, 100), False, 100),
+    "slow": (lambda world: slowly(world, 300), False, 300),
     "frozen": (lambda world: chain(Buckets().frozen(), repeat(MIB, 20)), False, 0),
     "declared": (lambda world: slowly(world, 150), True, 0),
 }
@@ -89,32 +88,23 @@ def test_commands_wait_for_all_parts_unless_those_come_from_a_copy(name):
     world.run(scenario)
 
 
-@pytest.mark.parametrize("sync_ms", [1, 400])
-def test_slow_iterator_fails_the_snapshot_and_the_node_says_so(sync_ms):
+@pytest.mark.parametrize(
+    ("part_count", "is_copy", "warnings"), [(300, False, 1), (50, False, 0), (300, True, 0)]
+)
+def test_slow_snapshot_succeeds_and_the_node_warns_once_if_commands_wait(part_count, is_copy, warnings):
     class Machine(machine_of("list", "list")):
-        part_count = 102
+        snapshot_is_copy = is_copy
 
         def snapshot(self):
-            return slowly(world, self.part_count)
-
-    def faults(node):
-        (metric,) = (each for each in probe.runtime(node).faults.metrics() if each.name == "totora_fault")
-        return [sample.labels["fault"] for sample in metric.samples if sample.value]
+            return slowly(world, part_count)
 
     async def scenario(world):
-        host = world.hosts[1]
-        node = await host.start()
-        host.writer.delay_ns = (sync_ms * MS, sync_ms * MS)
-        await node.apply(0)
-        with pytest.raises(SnapshotFailed, match="snapshot_is_copy = True"):
-            await node.snapshot()
-        await node.apply(1)
-        assert node.status().first_index == 1
-        assert "snapshot" in faults(node)
-        assert any("its log grows" in each and "snapshot_is_copy" in each for each in node.status().faults)
-        Machine.part_count = 1
-        await node.snapshot()
-        assert "snapshot" not in faults(node)
+        node = await world.hosts[1].start()
+        for number in range(2):
+            await node.apply(number)
+            await node.snapshot(timeout_s=30)
+        assert node.status().first_index > 1
+        assert [event for _, _, event, _ in world.log].count("snapshot_blocks") == warnings
         await world.stop_all()
 
     world = World(1, size=1, machine=Machine)
