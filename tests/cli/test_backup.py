@@ -64,6 +64,7 @@ def test_restore_starts_new_cluster(tmp_path: Path) -> None:
             assert totora("append", "--nodes", alone, stdin="four").code == 0
             added = totora("members", "add", "--nodes", alone, "2", f"{new_host}:{new_port}")
             assert added.code == 0, added
+            assert "if node 1 was started with a list of only itself, give it the whole list" in added.err
             assert values("--nodes", joined) == ["one", "two", "three", "four"]
         assert values("--nodes", cluster.node_list) == ["one", "two", "three"]
 

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from totora import Settings, Unavailable
+from totora import ConfigurationError, Settings, Unavailable
 from totora.offline.rescue import rescue
 from totora.raft.links import tcp, udp
 from totora.raft.system.log_messages import message_of
@@ -292,7 +292,7 @@ def test_other_node_at_a_listed_address_does_not_answer_for_the_listed_one(setti
     ],
     ids=["founder", "added voter", "learner", "whole list", "join", "only voter"],
 )
-def test_node_that_would_found_a_second_cluster_warns_and_serves(id, listed, joins, is_voter, others):
+def test_node_that_would_found_a_second_cluster_is_refused(id, listed, joins, is_voter, others):
     async def scenario(world):
         first = await start(world, 1, [1])
         world.hosts[2].joins = True
@@ -301,8 +301,30 @@ def test_node_that_would_found_a_second_cluster_warns_and_serves(id, listed, joi
         await world.hosts[2].running.propose("before", timeout_s=30)
         await world.hosts[id].stop()
         world.hosts[id].joins = joins
-        await (await start(world, id, listed)).propose("after", timeout_s=30)
-        warnings = [(each["node"], each["voters"]) for each in logged(world, "lists_only_itself")]
-        assert warnings == ([(id, others)] if others else [])
+        if others:
+            with pytest.raises(
+                ConfigurationError, match=f"only itself, but its log has other voters: {others[0]}"
+            ):
+                await start(world, id, listed)
+        node = await start(world, id, [1, 2] if others else listed)
+        await node.propose("after", timeout_s=30)
+        assert [entry.value async for entry in node.entries()] == ["before", "after"]
 
     World(1).run(scenario)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("crashes", [False, True])
+def test_simulated_founder_restarts_after_its_cluster_has_grown(crashes):
+    async def scenario(world):
+        first, second = world.hosts.values()
+        await first.start()
+        await second.start()
+        await first.running.members.add(2, world.addresses[2])
+        if crashes:
+            first.kill()
+        else:
+            await first.stop()
+        await (await first.start()).propose("after", timeout_s=30)
+
+    World(1, size=1, joiners=1).run(scenario)
