@@ -7,16 +7,18 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
+import socket
 import ssl
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from os import PathLike, fspath
+from os import PathLike, fspath, getpid
 from pathlib import Path
 from typing import Any, Final, cast
 
 from ...ports import Ports
 from ...types import Address, NodeId
+from ..wire.texts import printable
 from .clock import LoopClock
 from .descriptors import has_spare, is_half_free
 from .disk import RealDisk, without_links
@@ -159,4 +161,5 @@ def real_ports(
         missing_file=None if disk is None else disk.missing_file,
         machine_thread=RealMachineThread(loop, "totora-machine"),
         machine_directory=partial(machine_directory, None if disk is None else disk.path),
+        process=f"process {getpid()} on {printable(socket.gethostname())}",
     )

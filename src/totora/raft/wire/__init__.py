@@ -15,7 +15,7 @@
 - `recorded`: the entry that a leader appends in place of a call of a SQLite method.
 - `results`: encodes the results of a state machine.
 - `source_lines`: the source lines of a remote traceback.
-- `texts`: makes the texts of errors encodable.
+- `texts`: makes the texts of errors encodable and printable, and words the holder of the write lock.
 
 The *dialler* opens a connection, and the *acceptor* answers. A *blob* is the part of a frame with the batches. The
 *first release* is totora 0.1.0. A *catalog* has the schemas of a program's commands and stored data.

@@ -1,4 +1,4 @@
-"""Makes the texts of errors encodable. Python's texts may have lone surrogates, for example from `json.loads`; UTF-8 has none."""
+"""Prepares the texts that nodes and clients exchange, such as those of errors."""
 
 from __future__ import annotations
 
@@ -7,12 +7,16 @@ from typing import Any, TypeVar
 import msgspec
 
 from ...schema.copies import with_fields
+from ...types import LockHolder
 
 T = TypeVar("T")
 
 
 def escaped(value: T) -> T:
-    """Return a text or a message with an escape sequence in place of each lone surrogate."""
+    """Return a text or a message with an escape sequence in place of each lone surrogate.
+
+    Python's texts may have those, for example from `json.loads`, but UTF-8 cannot encode them.
+    """
     found: Any = value
     if isinstance(value, str):
         found = str.encode(value, errors="backslashreplace").decode()
@@ -24,3 +28,14 @@ def escaped(value: T) -> T:
         found = with_fields(value, escaped)
     result: T = found
     return result
+
+
+def printable(text: str) -> str:
+    """Escape line breaks and other control characters, so that a user's text cannot forge a line or control a terminal."""
+    return "".join(char if char.isprintable() else repr(char)[1:-1] for char in text)
+
+
+def describe_holder(holder: LockHolder) -> str:
+    """Return a sentence about the holder of the write lock, without its statement."""
+    client = "" if holder.client is None else f" of {holder.client}"
+    return f"{holder.name}{client} has held the write lock for {holder.duration_s:,.1f} s (ID {holder.id})"
