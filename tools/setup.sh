@@ -6,7 +6,7 @@
 #   tools/setup.sh rust       raft-rs, for `python -m bench.compare --all`
 #   tools/setup.sh go         build/etcd and build/etcd-clients: etcd itself, and clients of its API
 #   tools/setup.sh etcd       the same, and further clients for tests/etcd: .venv-etcd and build/kubernetes
-#   tools/setup.sh sqlite     build/sqlite: two versions of SQLite, for the tests of its upgrade
+#   tools/setup.sh sqlite     build/sqlite: three versions of SQLite, for the tests of its upgrade
 #   tools/setup.sh s3         build/s3: restic and a server for S3, for the test of copied backups
 # PYTHON=... names the interpreter; without it the first of python3, python3.15 ... python3.11 that will do is taken.
 set -eu
@@ -98,8 +98,8 @@ etcd)
     fi
     ;;
 sqlite)
-    printf '%-9s %s\n' setup 'build/sqlite, two versions of SQLite'
-    for version in 3.40.0 3.45.1; do
+    printf '%-9s %s\n' setup 'build/sqlite, three versions of SQLite'
+    for version in 3.40.0 3.45.1 3.54.1; do
         micromamba create --yes --quiet --prefix "$PWD/build/sqlite/$version" --override-channels \
             --channel conda-forge --no-deps "libsqlite=$version" >/dev/null ||
             echo "note: upgrades of SQLite are not tested, because micromamba cannot install $version" >&2

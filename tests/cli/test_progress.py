@@ -17,7 +17,7 @@ from totora.cli.sql import file_export
 from totora.cli.support import progress
 from totora.offline.backup import Backup, BackupWriter
 from totora.raft.storage.snapshots import SnapshotFiles
-from totora.sqlite.adoption import adopting
+from totora.sqlite.adoption import intact
 from totora.sqlite.saving import snapshots
 from totora.types import format_address
 
@@ -55,7 +55,7 @@ RESTORE = "{backup} --id=1 --data=new --write"
         (restore, RESTORE, Backup, "verify", r"checking the backup: \d+ s"),
         (restore, RESTORE, snapshots, "_insert", r"checking the rows: [1-9]\d?%"),
         (restore, RESTORE, SnapshotFiles, "begin", "writing the data directory: "),
-        (restore, "{file} --id=1 --data=new {nodes}", adopting, "check_pages", r"checking the file: \d+ s"),
+        (restore, "{file} --id=1 --data=new {nodes}", intact, "check_pages", r"checking the file: \d+ s"),
         (export, "--sqlite new {nodes}", BackupWriter, "finish", "copying the data: 0 MiB"),
         (export, "--sqlite new --data={backup}", file_export, "saved_rows", r"saved state: \d+ s"),
         (export, "--sqlite new --data={backup}", snapshots, "_insert", "exporting the rows: 0 MiB"),

@@ -1,6 +1,7 @@
 """Real nodes with real versions of SQLite, which `tools/setup.sh sqlite` installs.
 
-`NEW` rounds sums differently, and its check reports NULL in a column that `ADD_TAX` has added.
+`NEW` rounds sums differently than `OLD`, and its check reports NULL in a column that `ADD_TAX` has added. `NEWEST` also
+has other results of `round()`, and turns floats into other texts.
 """
 
 import random
@@ -16,8 +17,8 @@ from tests.machinery.programs import ROOT, Program
 from totora import Client, Settings
 from totora.sqlite import SqlDatabase
 
-OLD, NEW = "3.40.0", "3.45.1"
-LIBRARIES = {each: ROOT / f"build/sqlite/{each}/lib/libsqlite3.so.0" for each in (OLD, NEW)}
+OLD, NEW, NEWEST = "3.40.0", "3.45.1", "3.54.1"
+LIBRARIES = {each: ROOT / f"build/sqlite/{each}/lib/libsqlite3.so.0" for each in (OLD, NEW, NEWEST)}
 
 MARKS = [pytest.mark.slow]
 if "_sqlite3" in sys.builtin_module_names or not all(each.exists() for each in LIBRARIES.values()):

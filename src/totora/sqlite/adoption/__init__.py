@@ -5,6 +5,7 @@ not create, and an edit of `tables` corrects one, which in the file would mean c
 If the application owns the schema, the file's definitions get the same checks, and its foreign keys are not checked.
 
 - `adopting`: the steps from the file to an open machine.
+- `intact`: checks the file for damage.
 - `later_failures`: finds the definitions that are accepted, but fail when a command uses them.
 - `losses`: finds what a file has besides its definitions and rows, if the cluster behaves differently without it.
 - `node_file`: recognizes the database of a node, from which a cluster can start if the log is lost.

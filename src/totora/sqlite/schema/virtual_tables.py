@@ -28,6 +28,8 @@ MODULES: Final[dict[str, tuple[str, ...]]] = {
 A snapshot copies those tables.
 """
 
+_FULL_TEXT_MODULES: Final = ("fts3", "fts4", "fts5")
+
 _INDEX_SUFFIXES: Final = ("data", "idx", "segments", "segdir", "stat", *_RTREE_SUFFIXES)
 _ROWID_SUFFIXES: Final = ("content", "rowid")
 
@@ -37,6 +39,7 @@ class InnerTables(NamedTuple):
 
     names: those that a module may use.
     indexes: those of them that hold an index.
+    word_counts: those of them that hold the number of words in each row of a full-text table.
     with_rowids: the existing ones that have the rowids of a virtual table.
     with_automerge: the virtual tables themselves that `automerge` concerns.
     has_vocabulary: whether there is a table of fts5vocab.
@@ -44,6 +47,7 @@ class InnerTables(NamedTuple):
 
     names: frozenset[str]
     indexes: frozenset[str]
+    word_counts: frozenset[str]
     with_rowids: tuple[str, ...]
     with_automerge: tuple[str, ...]
     has_vocabulary: bool
@@ -59,12 +63,19 @@ def inner_tables_of(connection: sqlite3.Connection) -> InnerTables:
     return InnerTables(
         names=frozenset(name.lower() for name in suffixes),
         indexes=frozenset(name.lower() for name, suffix in suffixes.items() if suffix in _INDEX_SUFFIXES),
+        word_counts=frozenset(name.lower() for name, suffix in suffixes.items() if suffix == "docsize"),
         with_rowids=tuple(
             name for name, suffix in suffixes.items() if suffix in _ROWID_SUFFIXES and name in existing
         ),
         with_automerge=tuple(name for name, module in modules.items() if module in ("fts3", "fts4")),
         has_vocabulary="fts5vocab" in modules.values(),
     )
+
+
+def full_text_tables_of(connection: sqlite3.Connection) -> list[str]:
+    """Return the names of the virtual tables that have a full-text index."""
+    select = f"{OWN}SELECT name, sql FROM sqlite_master WHERE type = 'table' AND NOT rootpage"
+    return [name for name, sql in connection.execute(select) if module_of(sql) in _FULL_TEXT_MODULES]
 
 
 def module_of(definition: str) -> str:

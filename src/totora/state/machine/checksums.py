@@ -29,6 +29,12 @@ It sorts last, so these checksums are cut off first if an entry has no room for 
 DERIVED: Final = f"{STRICT}\0"
 """The prefix of the checksums of values that a database computes from others. A restore computes them again."""
 
+ONLY_NAMED: Final = f"{STRICT}\1"
+"""The prefix of a part of the data that is not compared, but counts in the checksum of all parts' names.
+
+Release 0.18.0 compares that part, so its nodes would report a difference if the name were missing.
+"""
+
 _ENCODE: Final = msgspec.msgpack.Encoder(enc_hook=as_text).encode
 
 
