@@ -9,6 +9,7 @@ import msgspec
 
 from ..raft.wire.results import listed
 from ..schema.decoding import reader_of
+from ..schema.lost_parts import refusing_extra_items
 from ..schema.translation import FromStored
 from ..state.methods.results import result_schema
 
@@ -39,7 +40,7 @@ class ValueDecoder:
             decode = (own_reader and own_reader(*get_args(kind))) or reader_of(kind)
         except (TypeError, NotImplementedError):  # msgspec does not support the type, so decode plain data.
             return msgspec.msgpack.Decoder().decode
-        return self._adapted(kind, decode)
+        return self._adapted(kind, refusing_extra_items(kind, decode))
 
     def _adapted(self, kind: Any, decode: Callable[[Any], Any]) -> Callable[[Any], Any]:
         """Return the decoding function to use for `kind`. A subclass wraps `decode` to convert the values first."""

@@ -20,7 +20,7 @@ It has these modules:
 - `catalog`: the schemas of everything that a program stores.
 - `compatibility`: decides whether stored values keep their meaning with a new schema.
 - `conflicts`: a change of a program that its stored data does not allow, and the declarations that would allow it.
-- `conversions`: finds records that are decoded as another class.
+- `conversions`: finds records that are decoded as another class, or without one of their parts.
 - `copies`: copies of arguments, for calls that are encoded or executed after they were made.
 - `declarations`: digests of what a release declares about its stored data.
 - `decoding`: decoders for the types of the user.
@@ -40,12 +40,14 @@ It has these modules:
 - `json_scalars`: parses JSON that a person wrote, and converts the single values that JSON lacks.
 - `json_values`: converts the values of one type to JSON and back, without loss.
 - `lossless`: checks for values that would lose data when they are encoded and decoded again.
+- `lost_parts`: finds what a value would lose, although it can be encoded and decoded.
 - `matching`: whether one release understands the values of another, by their names and types.
 - `method_matching`: the same for the commands of SQLite methods, which allow more differences.
 - `migration_history`: which migrations have run on some data.
 - `model_unions`: unions that contain pydantic models.
 - `model_validation`: passes a decoded pydantic model through its validators, for data that a person wrote.
 - `models`: the fields of pydantic 2 models, and their encoding.
+- `new_forms`: the newer forms of annotations that msgspec neither supports nor refuses, such as recursive aliases.
 - `record_pairs`: which field of a record replaces which field of its former type, and so which fields are new.
 - `renames`: guesses what the fields or attributes that are gone have become.
 - `schema`: a description of how the values of a type are encoded, and of what they mean.

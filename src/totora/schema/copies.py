@@ -15,10 +15,12 @@ from enum import Enum
 from functools import partial
 from typing import Any, Final, NoReturn, TypeVar
 
+from msgspec import Struct
+
 from ..errors import InvalidRequest
 from .depth import TOO_DEEP
 from .models import is_model
-from .type_info import SetField, fields_of, set_field
+from .type_info import FROZEN_DICT, SetField, fields_of, set_field
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -76,6 +78,8 @@ def _is_mutable(value: Any) -> bool:
         return any(map(_is_mutable, value))
     if issubclass(kind, (*_BASES, deque, bytearray, memoryview)):
         return True
+    if kind is FROZEN_DICT:
+        return any(map(_is_mutable, value.items()))
     if is_frozen(kind):
         return any(_is_mutable(getattr(value, name, None)) for name in fields_of(kind))
     return bool(fields_of(kind)) or is_model(kind)
@@ -100,6 +104,8 @@ def _copy(value: Any) -> Any:
         return duplicate
     if kind in (list, tuple, set, frozenset):
         return kind(value) if _are_constant(map(type, value)) else kind(map(_copy, value))
+    if kind is FROZEN_DICT:
+        return kind(_copy(dict(value)))
     if kind is deque:
         return deque(map(_copy, value), value.maxlen)
     if issubclass(kind, Enum):
@@ -154,6 +160,8 @@ def with_fields(value: Any, convert: Callable[[Any], Any], assign: SetField = se
     names = fields_of(type(value))
     if not names or (duplicate := copy(value)) is value:
         return value
+    if isinstance(value, Struct) and value.__struct_config__.dict:
+        vars(duplicate).update(vars(value))  # msgspec copies only the fields.
     for name in names:
         field = getattr(value, name, None)
         if (converted := convert(field)) is not field:

@@ -22,7 +22,7 @@ import msgspec
 from msgspec import inspect as mi
 
 from .sizes import ENCODED_BYTES_MAX
-from .type_info import EnumValueType, ModelType, class_of, type_info
+from .type_info import EnumValueType, ModelType, class_constants, class_of, type_info
 
 LEVELS_MAX: Final = 12
 """The deepest nesting that `exact_test` recognizes. A recognized value therefore needs no check of its depth."""
@@ -163,6 +163,9 @@ def _accepted(info: mi.Type, inner: Callable[[mi.Type], _Classes], measured: _Me
             return {tuple: _parts(measured, _ITEMS, dict(enumerate(map(inner, info.item_types))))}
         case mi.StructType() | mi.DataclassType() if _is_only_data(info):
             form = _MODEL if isinstance(info, ModelType) else _ATTRIBUTES
+            # An object that has its own value for a constant of its class needs the full check.
+            if constants := tuple(sorted(class_constants(class_of(info)))):
+                form = f"value.__dict__.keys().isdisjoint({constants!r})", form[1]
             return {
                 class_of(info): _parts(measured, form, {each.name: inner(each.type) for each in info.fields})
             }
@@ -236,7 +239,8 @@ def _parts(measured: _Measured, form: tuple[str, str], parts: dict[Any, _Classes
 
     It is one expression, because a loop is no faster than decoding.
 
-    Its source has only text of this module and positions. The names of attributes are filled in after the compilation.
+    Its source has only text of this module, quoted names and positions. The names of fields are filled in after the
+    compilation.
     """
     conditions, sizes = [form[0]], ["1"]
     scope = dict[str, Any](__name__=__name__, count=len(parts), length_hint=length_hint)

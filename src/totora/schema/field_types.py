@@ -45,13 +45,18 @@ def union_of(*members: Any) -> Any:
     return cast(Any, Union)[members]
 
 
+def is_alias(hint: Any) -> bool:
+    """Whether this is an alias of a `type` statement, or the same from `typing_extensions`."""
+    return type(hint).__name__ == "TypeAliasType"
+
+
 def rewritten(hint: Any, replace: Callable[[Any], Any], aliases: tuple[Any, ...] = ()) -> Any:
     """Apply `replace` to each part of an annotation, the innermost first.
 
     aliases: the type aliases that are being expanded, so that a recursive one ends.
     """
     origin, arguments = get_origin(hint), get_args(hint)
-    if type(hint).__name__ == "TypeAliasType" and hint not in aliases and not _is_of_pydantic(hint):
+    if is_alias(hint) and hint not in aliases and not _is_of_pydantic(hint):
         value = rewritten(hint.__value__, replace, (*aliases, hint))
         return hint if value is hint.__value__ else value
     count = 0 if origin is Literal else 1 if origin is Annotated else len(arguments)

@@ -15,7 +15,8 @@ from msgspec import inspect as mi
 from msgspec import structs
 
 from .generics import VARIABLE
-from .type_info import class_of, fields_of, type_info, walk
+from .models import is_model
+from .type_info import MAPS, class_of, fields_of, type_info, walk
 
 
 class LossCheck:
@@ -23,9 +24,12 @@ class LossCheck:
 
     records: the classes with fields in the type.
     variables: the names of the type variables in the type.
+    is_replayed: the check may run in a command that every node executes. Its verdicts and messages are then the outcome
+        of stored entries, and must stay the same in all releases. So it does not look into a `frozendict`.
     """
 
-    def __init__(self, records: Iterable[type], variables: Iterable[str]) -> None:
+    def __init__(self, records: Iterable[type], variables: Iterable[str], *, is_replayed: bool) -> None:
+        self._is_replayed = is_replayed
         self._records = frozenset(records)
         self._variable = next(iter(variables), None)
 
@@ -35,7 +39,7 @@ class LossCheck:
         """
         if type(value) in _PLAIN:
             return
-        if isinstance(value, dict):
+        if isinstance(value, dict if self._is_replayed else MAPS):
             for key, inner in value.items():
                 self(inner, f"{path}[{key!r}]")
         elif isinstance(value, list | tuple | set | frozenset):
@@ -59,13 +63,25 @@ class LossCheck:
             return
         lost = [name for name in fields_of(kind) if name not in fields_of(known)]
         if lost:
+            advice = "" if self._is_replayed else f". {union_advice(known)}"
             raise ValueError(
                 f"{_quoted(path)}is of class {kind.__name__}, and would arrive as {known.__name__}, without {lost[0]!r}: "
-                f"name {kind.__name__} in the annotation"
+                f"name {kind.__name__} in the annotation{advice}"
             )
 
 
 _PLAIN: Final = frozenset((int, str, bytes, float, bool, type(None)))
+
+
+def union_advice(annotated: type) -> str:
+    """Return a sentence that says how to write a union of this record class with another one."""
+    if is_model(annotated):
+        name = annotated.__name__.lower()
+        return (
+            "A union of pydantic models needs a field with a different value in each of them, such as "
+            f"`kind: Literal[{name!r}] = {name!r}`"
+        )
+    return "A union of records needs structs with tag=True"
 
 
 def _quoted(path: str) -> str:
@@ -111,10 +127,11 @@ class Losses(msgspec.Struct, frozen=True):
     whole: LossCheck
 
 
-def losses_of(entry_type: Any, *, are_calls: bool = False) -> Losses:
+def losses_of(entry_type: Any, *, are_calls: bool = False, is_replayed: bool = False) -> Losses:
     """Create the checks for an entry type. Raises TypeError or NameError if msgspec does not support the type.
 
     are_calls: entries are never instances of subclasses.
+    is_replayed: see `LossCheck`.
     """
     members = get_args(entry_type) if get_origin(entry_type) in (Union, UnionType) else (entry_type,)
     exact: list[Any] = []
@@ -127,12 +144,13 @@ def losses_of(entry_type: Any, *, are_calls: bool = False) -> Losses:
         whole += found
         if isinstance(info, mi.StructType) and not hasattr(info.cls, "__post_init__"):
             exact.append(member if are_calls else _exact(member, info))
-            if check := _check_if_lossy(found[1:], found):
+            if check := _check_if_lossy(found[1:], found, is_replayed):
                 checks[class_of(info)] = check
         else:
             exact.append(member)
             rest += found
-    return Losses(Union[tuple(exact)], checks, _check_if_lossy(rest, rest), _check_of(whole))  # noqa: UP007
+    check_of_rest = _check_if_lossy(rest, rest, is_replayed)
+    return Losses(Union[tuple(exact)], checks, check_of_rest, _check_of(whole, is_replayed))  # noqa: UP007
 
 
 _RECORDS: Final = (mi.StructType, mi.DataclassType)
@@ -156,18 +174,20 @@ def _exact(member: Any, info: mi.StructType) -> type[msgspec.Struct]:
     )
 
 
-def _check_if_lossy(reasons: Sequence[mi.Type], found: Sequence[mi.Type]) -> LossCheck | None:
+def _check_if_lossy(
+    reasons: Sequence[mi.Type], found: Sequence[mi.Type], is_replayed: bool
+) -> LossCheck | None:
     """Create a check for the types in `found`, or None if no type in `reasons` can lose data."""
     if not any(
         isinstance(info, (*_RECORDS, mi.DateTimeType, mi.TimeType)) or _variable(info) for info in reasons
     ):
         return None
-    return _check_of(found)
+    return _check_of(found, is_replayed)
 
 
-def _check_of(found: Sequence[mi.Type]) -> LossCheck:
+def _check_of(found: Sequence[mi.Type], is_replayed: bool) -> LossCheck:
     records = [class_of(info) for info in found if isinstance(info, _RECORDS)]
-    return LossCheck(records, filter(None, map(_variable, found)))
+    return LossCheck(records, filter(None, map(_variable, found)), is_replayed=is_replayed)
 
 
 def _variable(info: mi.Type) -> str | None:

@@ -13,6 +13,7 @@ from .evolution import evolution_of
 from .field_types import StandIn, rewritten, union_of
 from .frozen_time import allow_frozen_annotations
 from .models import is_model
+from .new_forms import without_json_recursion
 
 
 class ModelUnion(StandIn):
@@ -30,12 +31,13 @@ class ModelUnion(StandIn):
 def with_unions(hint: Any) -> Any:
     """Prepare an annotation for msgspec by replacing unions of pydantic models with `ModelUnion`.
 
-    Every type of a user passes here first.
+    Every type of a user passes here first. A recursive alias for JSON is replaced too (`without_json_recursion`).
 
     Raises TypeError if members cannot be distinguished, or if msgspec would crash.
     """
     allow_frozen_annotations()
     require_safe(hint)
+    hint = without_json_recursion(hint)
     return rewritten(hint, _union) if "pydantic" in sys.modules else hint
 
 
@@ -53,7 +55,9 @@ def _union(hint: Any) -> Any:
 def _may_be_map(info: mi.Type) -> bool:
     if isinstance(info, mi.UnionType | mi.Metadata):
         return any(map(_may_be_map, info.types if isinstance(info, mi.UnionType) else [info.type]))
-    return isinstance(info, mi.AnyType | mi.CustomType | mi.DictType) or hasattr(info, "fields")
+    return (
+        isinstance(info, mi.AnyType | mi.CustomType) or hasattr(info, "key_type") or hasattr(info, "fields")
+    )
 
 
 def _tagged(models: list[Any]) -> tuple[str, dict[Any, Any]]:

@@ -18,7 +18,7 @@ from ..errors import EntryTooLarge
 from .analyses import once_per_type
 from .copies import CONSTANT
 from .signatures import function_signature
-from .type_info import field_values_of
+from .type_info import MAPS, field_values_of
 
 ENCODED_BYTES_MAX: Final = 2 * BATCH_BYTES_MAX + ENTRY_BYTES_MAX
 """The size beyond which a request is refused without being encoded.
@@ -71,7 +71,7 @@ def _add(values: Collection[Any], size_bytes: int) -> int:
             size_bytes = _add(fields, size_bytes)
         elif isinstance(value, _COLLECTIONS):
             size_bytes = _add(value, size_bytes)
-        elif isinstance(value, dict):
+        elif isinstance(value, MAPS):
             size_bytes = _add((*value, *value.values()), size_bytes)
         elif isinstance(value, _TEXTS):
             size_bytes += len(value)

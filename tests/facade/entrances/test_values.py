@@ -3,6 +3,7 @@
 The caller changes each value directly after its call. Values are compared by `repr`, which names their classes.
 """
 
+import re
 import warnings
 from contextlib import ExitStack
 from copy import deepcopy
@@ -12,8 +13,8 @@ import pytest
 
 from tests.facade.entrances.entrances import CLUSTERS
 from tests.facade.entrances.states import STATES
-from tests.facade.entrances.values import VALUES, Case, change, nested
-from totora import InvalidRequest
+from tests.facade.entrances.values import NEW_ROWS, REFUSED, VALUES, Case, change, nested
+from totora import ConfigurationError, InvalidRequest, Node
 
 pytestmark = pytest.mark.slow
 
@@ -25,6 +26,8 @@ def rows():
             continue  # The simulator has a network of its own.
         if cluster != "simulated" and transport != "tcp" and annotation not in ("bytes", "dict"):
             continue  # Each real election takes seconds, and a transport sees only bytes.
+        if cluster != "simulated" and annotation in NEW_ROWS:
+            continue  # These rows concern only the encoding, which is the same in the simulator.
         if cluster != "simulated" and state == "methods" and annotation not in ("dict", "struct"):
             continue  # Real entrances add only the copies between threads, which mutable values show.
         if cluster != "channels" or state == "log":  # `RaftNode.start` takes no machine.
@@ -84,3 +87,11 @@ def test_value_is_kept_refused_or_reported(cluster, transport, state, annotation
             if (fault := fault_of(entrance, method, with_exceptions(case, state, entrance, method)))
         ]
     assert not faults, "\n".join(faults)
+
+
+@pytest.mark.parametrize(("state", "annotation"), list(product(STATES, REFUSED)))
+def test_annotation_is_refused_with_its_reason(state, annotation):
+    hint, reason = REFUSED[annotation]
+    kind, entry_type = STATES[state](hint), None if state == "methods" else hint
+    with pytest.raises(ConfigurationError, match=re.escape(reason)):
+        Node(1, {1: ("127.0.0.1", 1)}, entry_type=entry_type, machine=kind and kind(), data_dir=":memory:")

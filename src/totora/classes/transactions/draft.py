@@ -7,6 +7,7 @@ from itertools import chain, starmap
 from typing import Any, Final, Protocol, TypeAlias
 
 from ...errors import ConfigurationError, InvalidRequest
+from ...schema.lost_parts import LostParts
 from ...schema.type_info import SetField
 from ..store.containers.rows import Rows
 from ..store.database import StoredTable
@@ -53,6 +54,9 @@ class Codec(Protocol):
 
     @property
     def unknown_attributes(self) -> UnknownAttributes: ...
+
+    @property
+    def lost_parts(self) -> LostParts | None: ...
 
     def encode(self, value: Any) -> bytes: ...
 

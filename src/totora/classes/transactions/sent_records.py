@@ -1,6 +1,7 @@
-"""Warns of attributes that are lost because they are not fields, in arguments, jobs, events and values of objects.
+"""Finds the parts of arguments, jobs, events and values of objects that are lost because they are not fields.
 
-Only tests and `--dev` do this. Elsewhere a call pays only for the test `if WATCHERS`.
+`require_whole` always refuses a loss that the receiver could not notice. `check_sent` also warns of any other attribute
+that is no field. Only tests and `--dev` call that. Elsewhere a call pays only for the test `if WATCHERS`.
 """
 
 from __future__ import annotations
@@ -11,12 +12,15 @@ from contextlib import contextmanager, suppress
 from functools import lru_cache
 from typing import Any, Final
 
+from ...errors import InvalidRequest
 from ...raft.api.lines import Line, users_line
+from ...raft.wire.entries import EntryCodec
 from ...schema.type_info import fields_of
 from ..values.layout import layout_of
 from ..values.row_codec import RowCodec
-from ..values.written.check import failure_of
+from ..values.written.check import encode_written, failure_of
 from .lost_changes import SEARCH_ERRORS, LostChange, LostChanges, RecordFinder, lost_attributes, no_field
+from .running import HERE, running_here
 from .sharing import record_finder
 
 WATCHERS: Final[list[LostChanges]] = []
@@ -31,6 +35,25 @@ def watching(reports: LostChanges) -> Generator[None]:
         yield
     finally:
         WATCHERS.remove(reports)
+
+
+def require_whole(codec: EntryCodec[Any], value: object, name: str) -> None:
+    """Raise InvalidRequest if a job, an event or the call of a timer would lose a part. Call this after its encoding.
+
+    If every node executes the command, the loss is only reported, because stored entries must keep their effect.
+
+    name: the method that has received the value, for the message.
+    """
+    problem = None
+    with suppress(ValueError, *SEARCH_ERRORS):
+        problem = codec.lost_parts.problem(value, encode_written)
+    if problem is None:
+        return
+    cause, running = f"{name}: {problem}", running_here()
+    if running is None or HERE.call.new_command is not None:
+        raise InvalidRequest(cause)
+    if running.group is not None and running.group.lost_changes.wants(name):
+        running.group.lost_changes.add(name, LostChange(cause, users_line() or Line(name, 0, __name__)))
 
 
 def check_sent(*values: object) -> None:

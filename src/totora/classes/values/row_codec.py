@@ -8,14 +8,26 @@ from copy import copy, deepcopy
 from functools import cached_property, partial
 from typing import Any, Final
 
+from msgspec import inspect as mi
+
 from ...errors import LocalFailure
 from ...schema.decoding import decoder_of, reader_of
 from ...schema.exact import exact_test
 from ...schema.fitting import Unfit
+from ...schema.lost_parts import LostParts
 from ...schema.models import encode
 from ...schema.schema_reader import schema_of
 from ...schema.translation import FromStored, ToStored
-from ...schema.type_info import HOOKS, ModelType, SetField, classes_in, fields_of, set_field
+from ...schema.type_info import (
+    HOOKS,
+    MAP_TYPES,
+    ModelType,
+    SetField,
+    classes_in,
+    fields_of,
+    set_field,
+    types_in,
+)
 from ..schema.reading import LEFT_OUT, Reading
 from .hints import in_order
 from .layout import Layout
@@ -48,6 +60,7 @@ class RowCodec:
     is_flat: nothing inside a value can be changed in place.
     may_be_deep: whether the type allows any depth.
     has_hooks: whether decoding runs a `__post_init__`.
+    lost_parts: a further check if the type has a `frozendict`, into which the other checks do not look, or else None.
     """
 
     def __init__(self, hint: Any) -> None:
@@ -75,6 +88,10 @@ class RowCodec:
         self.may_be_deep: Final = self._layout.is_recursive
         self.has_hooks: Final = any(hasattr(each, name) for each in classes_in(hint) for name in HOOKS)
         self.unknown_attributes: Final = UnknownAttributes(self._layout)
+        has_frozen_dict = any(
+            isinstance(each, MAP_TYPES) and type(each) is not mi.DictType for each in types_in(hint)
+        )
+        self.lost_parts: Final = LostParts(hint) if has_frozen_dict else None
         shared = {id(each) for default in _defaults(self._layout) for each in self._walk(default)}
         self.decode: Callable[[bytes], Any] = partial(self._unshared, read, shared) if shared else read
         self.reading: Reading | None = None
