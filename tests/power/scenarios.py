@@ -110,9 +110,8 @@ def new_members(cluster: Cluster, cuts: Cuts) -> None:
 
     cluster.options = {1: ["--nodes", f"1={address_of(1)}"], 2: ["--join"], 3: ["--join"]}
     _start(cluster)
-    cluster.options[1].append(
-        "--join"
-    )  # Once the cluster has grown, a list of one node is refused without it.
+    # Once the cluster has grown, a restart with a list of one node is refused without --join.
+    cluster.options[1].append("--join")
     _compact(cluster, 1)
     cuts.repeat = add
     cuts.begin()

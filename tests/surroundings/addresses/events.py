@@ -48,6 +48,8 @@ def loopback_name(cluster):
 def begin_alone(cluster):
     cluster.members = [1]
     cluster.found()
+    # Once the cluster has grown, a restart with a list of one node is refused without `join`.
+    cluster.starts[1].join = True
     for _ in range(5):
         cluster.ask(lambda client: asyncio.gather(*(client.propose(LONG) for _ in range(100))))
 
@@ -166,7 +168,7 @@ def stored_wildcard(cluster):
     cluster.members = [1]
     cluster.found()
     cluster.stop(1)
-    cluster.start(1, [1], wrong={1: cluster.address(1)})
+    cluster.start(1, [1], wrong={1: cluster.address(1)}, join=True)
     cluster.move({1: cluster.address(1)})
     for id in 2, 3:
         cluster.start(id, [id], join=True)
