@@ -26,6 +26,7 @@ __all__ = [
     "TEMPORARY_VARIABLES",
     "file_calls",
     "free_bytes",
+    "lock_byte",
     "lock_file",
     "read_locked_file",
     "remove_if_present",
@@ -49,6 +50,10 @@ SPARE_BYTES_MAX: Final = 2 << 30
 if sys.platform == "win32":
     from . import windows_files as file_calls
     from .windows_files import lock_file, read_locked_file, remove_tree
+
+    def lock_byte(descriptor: int, offset: int, *, is_exclusive: bool) -> bool:
+        """Do nothing, because on Windows such a lock would shut out the connections of this process too."""
+        return True
 else:
     import fcntl
 
@@ -57,6 +62,16 @@ else:
     def lock_file(descriptor: int) -> None:
         """Lock a file until the descriptor is closed. Raises BlockingIOError if it is locked."""
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+    def lock_byte(descriptor: int, offset: int, *, is_exclusive: bool) -> bool:
+        """Lock one byte of a file as SQLite does, in place of this process's lock on it. Returns whether that worked."""
+        try:
+            fcntl.lockf(
+                descriptor, (fcntl.LOCK_EX if is_exclusive else fcntl.LOCK_SH) | fcntl.LOCK_NB, 1, offset
+            )
+        except (BlockingIOError, PermissionError):
+            return False
+        return True
 
     def read_locked_file(path: Path) -> bytes:
         """Read a whole file, even if a database has locked parts of it."""

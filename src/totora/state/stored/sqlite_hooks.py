@@ -9,6 +9,17 @@ from typing import Final, NamedTuple
 from .readers import QueryThreads
 
 
+class Visibility(NamedTuple):
+    """Whether other programs can read the file of a `SqliteMachine`.
+
+    is_locked: no other process has a connection to the file, or can get one. That is so after each opening.
+    is_marked: the node has asked to hide the file, in this run or an earlier one.
+    """
+
+    is_locked: bool = False
+    is_marked: bool = False
+
+
 class SqliteHooks(NamedTuple):
     """The functions and settings by which a node controls a `SqliteMachine`.
 
@@ -36,6 +47,11 @@ class SqliteHooks(NamedTuple):
         one.
     restore_position: rises while SQLite works on a restore, also while it builds an index and so reads no part of the
         snapshot. Any thread may call this one too.
+    hide_file: keep other programs from reading the file. If some are connected, that needs a copy of the file, and so
+        happens only if the argument allows the machine to reopen it.
+    show_file: let other programs read the file.
+    visibility: the effect of those two. Any thread may call it.
+    held_wal_bytes: the size of the WAL if it exceeds its limit because of a reader, or else 0. Any thread may call it.
     """
 
     scripts: dict[int, str]
@@ -55,6 +71,10 @@ class SqliteHooks(NamedTuple):
     discard: Callable[[], None]
     is_wal_large: Callable[[], bool]
     restore_position: Callable[[], int]
+    hide_file: Callable[[bool], None]
+    show_file: Callable[[], None]
+    visibility: Callable[[], Visibility]
+    held_wal_bytes: Callable[[], int]
 
 
 NO_HOOKS: Final = SqliteHooks(
@@ -75,6 +95,10 @@ NO_HOOKS: Final = SqliteHooks(
     discard=lambda: None,
     is_wal_large=lambda: False,
     restore_position=lambda: 0,
+    hide_file=lambda _: None,
+    show_file=lambda: None,
+    visibility=Visibility,
+    held_wal_bytes=lambda: 0,
 )
 """The hooks of a stored machine that is no `SqliteMachine`, which do nothing."""
 
