@@ -150,9 +150,9 @@ class Trial:
                 if one is not other:
                     self.world.network.set_distance(one.name, other.name, round(trip_ms * 5e5), bytes_per_s)
 
-    def call(self, timeout_s=5, limited=None):
+    def call(self, timeout_s=5, limited=None, cost_ms=None):
         """Begin a call, and return a task with the name of its outcome."""
-        number, cost_ms = len(self.tasks), self.case.command_ms
+        number, cost_ms = len(self.tasks), self.case.command_ms if cost_ms is None else cost_ms
         api, machine = self.senders[number % len(self.senders)]
 
         def send():

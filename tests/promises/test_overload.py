@@ -1,4 +1,4 @@
-"""The leader of SQLite methods sheds an overload itself, and the manual's limit protects every kind of state."""
+"""In an overload, senders hold calls back, and the leader of SQLite methods refuses some. The manual's limit works too."""
 
 from collections import Counter
 
@@ -6,6 +6,7 @@ import pytest
 
 from tests.machinery.pages import ROOT, block
 from tests.promises.offering import Case, Trial
+from totora.raft.system.log_messages import message_of
 
 pytestmark = pytest.mark.slow
 
@@ -16,7 +17,7 @@ def name_of(case):
     return "-".join(map(str, case[:3]))
 
 
-def outcomes_of_overload(trial, factor, seconds):
+def outcomes_of_overload(trial, factor, seconds, share=0.7):
     """Return the outcomes of the last third of an overload, after checking the rate in that time."""
 
     async def scenario(trial):
@@ -26,8 +27,29 @@ def outcomes_of_overload(trial, factor, seconds):
 
     possible, end_s = trial.run(scenario)
     ended = Counter(call.outcome for call in trial.calls.values() if 0 <= end_s - call.ended_s < seconds / 3)
-    assert ended["acknowledged"] >= 0.7 * possible * seconds / 3, ended
+    assert ended["acknowledged"] >= share * possible * seconds / 3, ended
     return ended
+
+
+@pytest.mark.parametrize(
+    ("case", "factor"),
+    [
+        (Case("log", **NARROW), 2),
+        (Case("log", "follower", **NARROW), 3),
+        (Case("memory"), 2),
+        (Case("memory", "leader"), 5),
+        (Case("stored", "follower"), 2),
+        (Case("stored", senders=10), 5),
+    ],
+    ids=lambda value: name_of(value) if isinstance(value, Case) else None,
+)
+def test_rate_returns_within_40_seconds(case, factor):
+    trial = Trial(case)
+    assert outcomes_of_overload(trial, factor, 60, share=0.9)["Overloaded"]
+    if case.place != "client":
+        logged = [(event, fields) for _, _, event, fields in trial.world.log if event.startswith("holding")]
+        assert [event for event, _ in logged] in (["holding_calls"], ["holding_calls", "holding_ended"])
+        assert f"node {trial.host.id} began to hold calls back" in message_of(*logged[0])
 
 
 @pytest.mark.parametrize(

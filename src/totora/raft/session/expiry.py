@@ -19,7 +19,7 @@ It is many times what the search takes, so an overloaded node with many late req
 
 
 def too_late() -> Overloaded:
-    """Return the error for a call that the leader has not begun, because its answer would have missed its deadline."""
+    """Return the error for a call that was not sent or not begun, because its answer would have missed its deadline."""
     return Overloaded(
         0,
         why="the call waited so long behind other commands that it could not be answered within its timeout, so it was not "
