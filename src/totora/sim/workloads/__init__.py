@@ -1,5 +1,6 @@
 """The operations of simulated clients, and the checks of their results. Those for classes are in `sim.classes`.
 
+- `flood`: a lasting overload of a stored machine, during faults of the network and the disks.
 - `key_value`: the reference state machine of the simulator: a small key-value store.
 - `kv`: a simulated workload for the reference state machine.
 - `lasting`: steady writes, during which one node has one fault that does not end.
