@@ -18,12 +18,16 @@ It is many times what the search takes, so an overloaded node with many late req
 """
 
 
-def too_late() -> Overloaded:
-    """Return the error for a call that was not sent or not begun, because its answer would have missed its deadline."""
+def too_late(cause: str = "") -> Overloaded:
+    """Return the error for a call that was not sent or not begun, because its answer would have missed its deadline.
+
+    cause: a sentence about the command or transaction that has delayed it, if the leader has named one.
+    """
+    advice = cause or "slow down, or send it again with a longer timeout"
     return Overloaded(
         0,
         why="the call waited so long behind other commands that it could not be answered within its timeout, so it was not "
-        "executed: slow down, or send it again with a longer timeout",
+        f"executed: {advice}",
     )
 
 
