@@ -93,7 +93,8 @@ def test_machine_with_applied_index_is_stored_or_refused(member, apply):
 @pytest.mark.parametrize(("member", "apply"), list(product(MEMBERS, WITHOUT_INDEX | UNCLEAR)))
 def test_only_a_counter_runs_in_memory(member, apply):
     machine = machine_with(MEMBERS[member], apply)
-    if member in COUNTERS and apply in WITHOUT_INDEX:
+    has_option = apply == "other name" and "number" in member
+    if member in COUNTERS and (apply in WITHOUT_INDEX or has_option):
         node_with(machine)
         assert not signature_of(machine).is_stored
     else:

@@ -140,10 +140,9 @@ def test_stored_index_that_is_no_index_repeats_no_command(index, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("attribute", [7, lambda self: 7])
-def test_machine_in_memory_may_have_the_name_applied_index(attribute, tmp_path):
+def test_machine_in_memory_may_have_a_number_named_applied_index(tmp_path):
     class Counter:
-        applied_index = attribute
+        applied_index = 7
         count = 0
 
         def apply(self, amount: int, factor: int = 1) -> int:
