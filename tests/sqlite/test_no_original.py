@@ -1,5 +1,9 @@
-"""All members have repeated records of another SQLite, so none is known to have the acknowledged values."""
+"""All members have repeated records of another processor, so none is known to have all acknowledged values.
 
+Here the function `minor()` has another result on each kind of processor. `test_originals.py` is about another SQLite.
+"""
+
+import platform
 import sqlite3
 from contextlib import closing
 from functools import partial
@@ -28,7 +32,16 @@ THIRD = 45
 
 @pytest.fixture
 def start(monkeypatch):
-    return versioned_start(monkeypatch)
+    """Starts a host on the kind of processor with this result of `minor()`. The kind `OLD` prefers to lead."""
+    start_host = versioned_start(monkeypatch)
+
+    async def start(host, minor):
+        host.priority = int(minor == OLD)
+        with monkeypatch.context() as patch:
+            patch.setattr(platform, "machine", lambda: f"kind {minor}")
+            await start_host(host, minor, "3.54.0")
+
+    return start
 
 
 def run(scenario, size=3):
@@ -127,7 +140,7 @@ def test_operator_chooses_if_the_members_differ(start, tmp_path, minor, is_contr
             assert [word for (word,) in db.execute("SELECT word FROM words")] == rows
 
 
-def test_copy_ends_if_its_source_repeats_a_record_of_another_build(start):
+def test_copy_ends_if_its_source_repeats_a_record_of_another_processor(start):
     async def scenario(world):
         count = await lose_last_original(world, start, OLD, VERSION, is_contradicted=True)
         applier = probe.replica(world.hosts[1].running).context.applier
@@ -153,7 +166,7 @@ def test_flags_end_by_themselves_if_the_members_agree(start, minor):
 
 
 @pytest.mark.parametrize("size", [1, 3])
-def test_members_that_repeat_the_same_records_with_one_build_confirm_themselves(start, size):
+def test_members_that_repeat_the_same_records_on_one_processor_confirm_themselves(start, size):
     async def scenario(world):
         hosts = await start_all(world, start, [OLD] * size)
         await add(await lasting_leader(world), VERSION)
@@ -181,7 +194,7 @@ def test_node_that_cannot_repeat_a_record_takes_no_flagged_data(start):
         await start(old, OLD)
         await world.sleep(15)
         assert not copy_count(world)
-        assert "Upgrade its engine" in old.running.status().why
+        assert "cannot repeat" in old.running.status().why
         await upgrade_rest(world, start)
         await world.sleep(15)
         assert await words(old) == [str(OLD), "same", "new"]
@@ -205,6 +218,9 @@ def test_each_node_gives_a_backup_for_the_choice_if_the_last_original_halts(is_n
             await world.sleep(3)
             await add(old, VERSION)
         await old.stop()
+        await world.sleep(3)
+        if (leader := await world.elected()) is not new:
+            await leader.running.transfer(new.id)
         await new.machine.remove_if(f"word = '{NEW}'")
         await start(old, NEW)
         await world.sleep(15)

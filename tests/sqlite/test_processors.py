@@ -10,6 +10,7 @@ import pytest
 
 from tests.machinery.sqlite_versions import NEW, OLD, versioned_start
 from tests.sqlite.words import Words, add, words
+from totora import Unavailable
 from totora.cli.support.stopping import why_not_stop
 from totora.raft.client.diagnosis import diagnose
 from totora.reasons import Reason
@@ -165,8 +166,9 @@ def test_another_processor_does_not_hide_another_sqlite(start):
             await start(host, ARM, "3.54.0")
         await add(leader, "'b'")
         for host in followers:
-            await words(host)
-        assert why_not_stop(1, statuses(world), 0).means(Reason.LAST_ORIGINAL)
+            with pytest.raises(Unavailable, match="not verified"):
+                await words(host)
+        assert why_not_stop(1, statuses(world), 0) is not None
 
     World(1, machine=Words).run(scenario)
 

@@ -7,6 +7,7 @@ import re
 import shlex
 import sys
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Final
 
 from ...errors import ConfigurationError
@@ -30,6 +31,14 @@ def processor() -> str:
 def processors_differ(one: str, other: str) -> bool:
     """Whether two results of `processor` are known to differ. An empty one is unknown."""
     return bool(one and other) and one != other
+
+
+def boot_id() -> str:
+    """Return the ID that Linux draws at each boot, or "" on other systems."""
+    try:
+        return Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
+    except OSError:
+        return ""
 
 
 def posix_refusal(what: str) -> str:

@@ -26,7 +26,7 @@ from .expiry import certificates_in_use
 from .log_messages import WarningAges, log_event
 from .machine_directory import FreeBytes, disk_usage, machine_directory
 from .network import AsyncioNetwork
-from .platforms import IS_POSIX
+from .platforms import IS_POSIX, boot_id
 from .worker import RealMachineThread, ThreadWorker
 
 _LEVELS: Final = {
@@ -162,4 +162,5 @@ def real_ports(
         machine_thread=RealMachineThread(loop, "totora-machine"),
         machine_directory=partial(machine_directory, None if disk is None else disk.path),
         process=f"process {getpid()} on {printable(socket.gethostname())}",
+        boot_id=boot_id(),
     )

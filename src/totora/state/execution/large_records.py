@@ -13,7 +13,7 @@ from typing import Final, Self
 import msgspec
 
 from ...raft.core.batch import Batch, Kind
-from ...raft.wire.recorded import Recorded, RecordedWithAnswer, Step, StepWithResults, decode_recorded
+from ...raft.wire.recorded import Recorded, Step, StepWithResults, decode_recorded
 from ...types import LogIndex
 from .pieces import OF_RECORD, is_first_piece
 
@@ -68,7 +68,7 @@ class AfterPieces(bytes):
         return entry
 
 
-def decode_with_steps(payload: bytes) -> tuple[RecordedWithAnswer, Iterable[Step]]:
+def decode_with_steps(payload: bytes) -> tuple[Recorded, Iterable[Step]]:
     """Decode the entry of a transaction and its statements, which may be in chunks before it.
 
     Raises ValueError if the entry is malformed, or if its chunks are incomplete.

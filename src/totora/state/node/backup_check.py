@@ -75,7 +75,9 @@ class BackupCheck:
         if self.agreement == Agreement.EQUAL:
             return ""
         if self.agreement == Agreement.OUTVOTED:
-            return f"the data of node {id} is probably wrong: {self._auditor.difference}"
+            if (difference := self._auditor.difference) is None:
+                return str(self._auditor.why_unverified)
+            return f"the data of node {id} is probably wrong: {difference}"
         if self.is_halted:
             return f"node {id} has halted, so it lacks the writes after entry {self.index:,}. {NOT_COMPARED}"
         if self.agreement == Agreement.DIFFERENT:
