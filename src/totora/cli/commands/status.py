@@ -81,7 +81,7 @@ def status(options: ClusterOptions, explain: bool, check: bool, stopping: NodeId
     example why it has no leader. If there are snapshots, also the last entry in the newest one and the first entry that is kept.
     With a hold or after an upgrade, also the version of each node, the one in force, and whether going back is possible.
     It also says how many more failures the cluster survives, how far back the history for --at reaches, and which clients and
-    commands keep the leader busy.
+    commands keep the leader busy. With SQLite, it names the holder of the write lock, and its ID for `totora terminate`.
 
     Without --check, it fails only if no node answers.
 
@@ -90,8 +90,8 @@ def status(options: ClusterOptions, explain: bool, check: bool, stopping: NodeId
     stuck, waiting_calls, abandoned_threads, release, lacks, faults, program_problem, program_is_slow, stopping,
     oldest_taken_job_s, open_transaction_s, busiest_clients, busiest_commands, paused_timers, possible_copies, lost_changes,
     unacknowledged, first_index (the first entry that is kept) and snapshot_index (the last entry in the newest snapshot; 0: there
-    is none), history_index, history_time_s, has_foreign_values, download, and spare_voters (the failures that the cluster
-    survives).
+    is none), history_index, history_time_s, has_foreign_values, download, lock_holder, waiting_writers, and spare_voters (the
+    failures that the cluster survives).
     With --explain one object with sentences.
     """
     if stopping is not None:
