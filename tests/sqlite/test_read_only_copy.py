@@ -166,6 +166,22 @@ def test_quarantined_file_is_hidden_until_its_repair(kind, tmp_path):
         site.await_copy()
 
 
+@pytest.mark.parametrize("kind", [pytest.param("Words", marks=with_shell)])
+def test_values_of_another_sqlite_are_never_seen(kind, tmp_path):
+    def is_verified():
+        seen = {connected.ask(), read(site.copy)}
+        assert seen <= {None, "a", "a,50"}
+        return "a,50" in seen
+
+    with running(tmp_path, kind) as site, shell(site.copy) as connected:
+        assert connected.ask() == "a"
+        with site.stopped(LEARNER):
+            site.cause(LEARNER, minor=54)
+        site.settle()
+        site.write("minor()", 1, 2)
+        site.until("the learner has the leader's value", is_verified)
+
+
 @pytest.mark.skipif(
     not hasattr(os, "geteuid") or os.geteuid() != 0, reason="only root can act as another user"
 )

@@ -6,7 +6,7 @@ import asyncio
 import os
 import socket
 import sqlite3
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -15,12 +15,10 @@ from typing import Final
 from ....environment import LOCAL_DATA
 from ....errors import RaftError
 from ....ports import Ports
-from ....raft.node.health.state_health import Fault
 from ....raft.node.requests.requests import Requests
 from ....raft.system.disk import RealDisk
 from ....raft.system.files import remove_if_present
 from ....raft.system.forking import keep_socket_from_children
-from ....raft.system.worker import ignore
 from ....state.observers import Observer
 from ....state.replica.context import Context
 from ....types import LogIndex
@@ -37,14 +35,6 @@ WAL_PAUSE_NS: Final = 5_000_000_000
 """For how long local reads are refused whenever a WAL beyond its limit has grown.
 
 Reads that overlap without a gap would keep SQLite from ever reusing the WAL.
-"""
-HELD_WAL_BYTES: Final = 64 << 20
-"""The status reports an oversized WAL while a reader keeps at least this much of it from being checkpointed."""
-_MARK: Final = "reads.used"
-"""The name of an empty file that shows that another process (a worker) has used this node for local reads.
-
-Only such a node reports a WAL that a reader holds. The fact is on disk, because a worker may outlive the node's
-process.
 """
 
 
@@ -70,7 +60,6 @@ class Confirmer(Observer):
         self._machine, self._doubt, self._has_methods = machine, doubt, has_methods
         self.confirmations = 0
         self._directory = Path()
-        self._has_had_worker = False
         self._listener: socket.socket | None = None
         self._file: Changes | None = None
         """The open database file that all connected client processes were told to read."""
@@ -80,7 +69,7 @@ class Confirmer(Observer):
 
         Each has the index that the node must apply first, or None until the leader has told it.
         """
-        self._wal_bytes = self._held_bytes = self._paused_until_ns = 0
+        self._wal_bytes = self._paused_until_ns = 0
 
     def start(self) -> None:
         """Listen for local readers, if the variable `LOCAL_DATA` names this node's data directory.
@@ -93,7 +82,6 @@ class Confirmer(Observer):
             if isinstance(disk, RealDisk) and os.path.samefile(disk.path, os.environ.get(LOCAL_DATA, "")):
                 self._loop = asyncio.get_running_loop()
                 self._directory = Path(disk.path).absolute()
-                self._has_had_worker = (self._directory / _MARK).exists()
                 self._listener = open_socket(disk.path, _listen)
                 self._watch_listener()
 
@@ -118,34 +106,21 @@ class Confirmer(Observer):
         if file is None or file.has_changed or self._context.progress.is_restoring:
             refusal: str | None = "is replacing its file"
         else:
-            refusal = self._review_wal(file.wal_bytes, file.held_bytes) or self._doubt()
+            refusal = self._review_wal(file.wal_bytes) or self._doubt()
         if refusal is not None or file is not self._file:
             self._file = file
             for worker in list(self._workers):
                 self._close(worker)
         return refusal
 
-    def _review_wal(self, size_bytes: int, held_bytes: int) -> str | None:
-        now_ns, was_held = self._context.clock.now_ns(), self._is_wal_held
+    def _review_wal(self, size_bytes: int) -> str | None:
+        now_ns = self._context.clock.now_ns()
         if size_bytes <= WAL_BYTES_MAX:
             self._paused_until_ns = 0
         elif size_bytes > self._wal_bytes:
             self._paused_until_ns = now_ns + WAL_PAUSE_NS
-        self._wal_bytes, self._held_bytes = size_bytes, held_bytes
-        if self._is_wal_held and not was_held:
-            self._context.log("warning", "wal_held", size_bytes=size_bytes)
+        self._wal_bytes = size_bytes
         return "has a full WAL" if now_ns < self._paused_until_ns else None
-
-    @property
-    def _is_wal_held(self) -> bool:
-        return self._has_had_worker and self._wal_bytes > WAL_BYTES_MAX and self._held_bytes >= HELD_WAL_BYTES
-
-    def faults(self) -> Iterator[Fault]:
-        if self._is_wal_held:
-            remedy = "unless it takes a snapshot, continue or end any stopped worker on its host"
-            yield Fault(
-                "wal_held", f"has a WAL of {self._wal_bytes >> 20:,} MiB that a reader holds: {remedy}"
-            )
 
     # -- workers
 
@@ -162,9 +137,6 @@ class Confirmer(Observer):
             self._loop.remove_reader(listener.fileno())
             self._context.clock.call_at(self._context.after_timeouts(1), self._watch_listener)
             return
-        if not self._has_had_worker:
-            self._has_had_worker = True
-            self._ports.reader.submit((self._directory / _MARK).touch, ignore)
         worker.setblocking(False)
         keep_socket_from_children(worker)
         greeting = self.review() or self._greeting()
