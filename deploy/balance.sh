@@ -13,6 +13,7 @@ awk 1 "$2" "$3" | ssh "$balancer" "umask 077; mkdir -p /etc/haproxy/new; cat >/e
 {
     cat haproxy.cfg
     for id in $IDS; do
+        has_server "$id" || continue
         echo "    server host$id $(host_of "$id"):8000$(! is_skipped "$id" || echo ' disabled')"
     done
 } | ssh "$balancer" "set -e; cd /etc/haproxy/new

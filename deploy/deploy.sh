@@ -1,9 +1,11 @@
 #!/bin/bash
-# ./deploy.sh RELEASE [--skip=ID] [--web-only]
+# ./deploy.sh RELEASE [--skip=ID] [--web-only] [--pause]
 # Takes a backup, runs the migrations of an uploaded release, and switches the hosts to it.
 # After a migration, it ends with a snapshot. switch.sh explains the options.
 set -euo pipefail
 . ./common.sh
+. ./pausing.sh
+OPTIONS='--skip=ID --web-only --pause'
 read_arguments 1 "$@"
 release=${ARGUMENTS[0]-}
 require_crontab
@@ -23,15 +25,23 @@ require_originals() {
 wait_while_busy
 require_originals
 configure "$FIRST"
+export MIGRATIONS_STATE="This run has not begun the migrations of release $release."
+find_pause
+require_pause_for_older_sqlite "$release"
+require_pause_for_breaking_migrations "$release"
+[ -z "$PAUSE" ] || pause_site
 echo "Taking a backup."
 on "$FIRST" totora-backup
+MIGRATIONS_STATE="The migrations of release $release may have run in part."
 migrate "/srv/releases/$release"
+MIGRATIONS_STATE="The migrations of release $release are complete."
 # With mixed versions of SQLite, the migration itself needs a comparison. If that fails, switch.sh names the remedy.
 wait_while_busy
 if ! (require_originals) 2>/dev/null; then
     echo "Comparing the nodes."
     on "$FIRST" "as-service totora compare --timeout 3600" || true
 fi
+trap - EXIT # From here on, switch.sh describes the site after a failure.
 ./switch.sh "$@"
 # The snapshot needs all hosts, so the next complete deploy takes it.
 [ -n "$SKIP" ] || snapshot_if_migrated

@@ -1,10 +1,13 @@
 #!/bin/bash
-# ./upload.sh RELEASE [PROJECT] [--skip=ID]
-# Sets up the hosts, and installs the folder PROJECT with its packages as /srv/releases/RELEASE.
+# ./upload.sh RELEASE [PROJECT] [--skip=ID] [--newer-python]
+# Sets up the hosts, and installs the folder PROJECT with its Python and its packages as /srv/releases/RELEASE.
 # Without PROJECT, it copies an uploaded release to the hosts that lack it.
+# --newer-python installs the newest Python of the project's version, instead of keeping that of the running release.
 set -euo pipefail
 . ./common.sh
 . ./packing.sh
+. ./python.sh
+OPTIONS='--skip=ID --newer-python'
 read_arguments 2 "$@"
 release=${ARGUMENTS[0]-} project=${ARGUMENTS[1]-}
 folder=/srv/releases/$release
@@ -14,6 +17,7 @@ in_project() (CDPATH= cd "$project" && "$@")
 
 if [ -n "$project" ]; then
     [ -f "$project/requirements.txt" ] || fail "name the folder that has your requirements.txt"
+    version=$(in_project requested_version)
     omitted=$(in_project omitted_files)
     [ -z "$omitted" ] || { echo "The file omit leaves out:"; summary "$omitted"; }
     # These are only warnings, because a file may exist only on another computer.
@@ -37,12 +41,13 @@ done
 configure $fresh
 
 if [ -z "$origin" ]; then
-    origin=$FIRST
+    origin=$(building_host $fresh)
+    python=$(choose_python "$origin" "$version")
     in_project pack "$omitted" | on "$origin" "test ! -e $folder/.complete; rm -rf $folder; mkdir $folder; tar -x -C $folder"
     on "$origin" "cd $folder
         echo $checksum >.checksum
         chown -R root:totora .
-        python3 -m venv .venv
+        '$python' -m venv .venv
         .venv/bin/pip install --quiet -r requirements.txt
         .venv/bin/totora --version
         chgrp -R totora .
@@ -51,8 +56,9 @@ if [ -z "$origin" ]; then
 fi
 
 for id in $IDS; do copy_release "$origin" "$id" "$release"; done
+require_same_python "$folder" "$origin" $IDS
 for id in $fresh; do on "$id" "ln -sfT $folder /srv/shop; sync /srv"; done
-echo "All hosts${SKIP:+ except$SKIP} have release $release."
+echo "All hosts${SKIP:+ except$SKIP} have release $release, on $(versions_in "$origin" "$folder")."
 # This check comes last, because a new host needs the release as it is.
 [ -z "$project" ] || [ "$(on "$origin" "cat $folder/.checksum")" = "$checksum" ] ||
     fail "release $release has other files than $project, and stays as it is: changed code needs a new name"

@@ -11,7 +11,8 @@
 #
 # Host 10 is your computer and the balancer: it has this checkout as ~/totora, and reaches all hosts by ssh.
 # HOSTS_CACHE (default: build/hosts) keeps the base system and the wheels. The network has no way out, so pip
-# finds only the wheels in its folder share/wheels, and apt only HAProxy and cron. The hosts see share as /share.
+# finds only the wheels in its folder share/wheels, and apt only HAProxy and cron. share/conda-forge has the packages of
+# the default Python of upload.sh. The hosts see share as /share.
 set -euo pipefail
 
 SELF=$(realpath "$0")
@@ -110,14 +111,29 @@ adapt_debian() {
     mv "$new" "$BASE"
 }
 
+# The hosts get a copy of the packages that upload.sh would fetch, and wheels for that Python.
+add_default_python() {
+    local python
+    rm -rf "$CACHE/installer" "$CACHE/share/conda-forge"
+    python3 -m pip --python /usr/bin/python3 download --quiet --dest "$CACHE/share/wheels" "$INSTALLER"
+    python3 -m pip --python /usr/bin/python3 install --quiet --root-user-action ignore --target "$CACHE/installer" "$INSTALLER"
+    cd "$CACHE/installer"
+    PYTHONPATH=. /usr/bin/python3 "$ROOT/tests/deploy/hosts/mirror.py" "$CACHE/share/conda-forge" "$DEFAULT_VERSION"
+    python=$(PYTHONPATH=. /usr/bin/python3 "$ROOT/deploy/install_python.py" "$PWD" "$DEFAULT_VERSION" "$CACHE/share/conda-forge")
+    cd "$ROOT"
+    python3 -m pip --python "$python" download --quiet --only-binary :all: \
+        --dest "$CACHE/share/wheels" --constraint "$CACHE/pins.new" $WHEELS
+}
+
 prepare() {
     local pins
+    . "$ROOT/deploy/python.sh"
     [ ! -d "$BASE" ] || compgen -G "$BASE/var/cache/apt/archives/cron_*" >/dev/null || fail "remove the outdated $CACHE"
     if [ ! -d "$BASE" ]; then
         [ -d "$CACHE/debian" ] || fetch_debian
         adapt_debian
     fi
-    pins=$(grep -oE '^[A-Za-z0-9_.-]+==[^ ;]+( ; [^\\]*)?' "$ROOT/requirements/dev.txt"; echo "#" $WHEELS)
+    pins=$(grep -oE '^[A-Za-z0-9_.-]+==[^ ;]+( ; [^\\]*)?' "$ROOT/requirements/dev.txt"; echo "#" $WHEELS $INSTALLER $DEFAULT_VERSION)
     if [ "$pins" != "$(cat "$CACHE/pins" 2>/dev/null)" ]; then
         echo "$pins" >"$CACHE/pins.new"
         rm -rf "$CACHE/share/wheels"
@@ -125,6 +141,7 @@ prepare() {
         python3 -m pip --python /usr/bin/python3 download --quiet --only-binary :all: \
             --dest "$CACHE/share/wheels" --constraint "$CACHE/pins.new" \
             --python-version "$(chroot "$BASE" python3 -V | cut -d' ' -f2)" $WHEELS
+        [ -n "$WITH_DOCKER" ] || add_default_python
         mv "$CACHE/pins.new" "$CACHE/pins"
     fi
 }
@@ -320,5 +337,5 @@ test)
     "$SELF" beside .venv/bin/python -u -m "$TEST" "$@" &
     wait $!
     ;;
-*) sed -n '2,14s/^# \?//p' "$SELF"; exit 2 ;;
+*) sed -n '2,15s/^# \?//p' "$SELF"; exit 2 ;;
 esac

@@ -31,6 +31,7 @@ cd "$ROOT"
 case $* in
 "is-enabled --quiet web") ;;
 "is-active --quiet web") test -e active ;;
+"show --value -p MainPID web") cat pid ;;
 "start web" | "enable --now web")
     touch active
     (sh unit || true; rm -f pid active) </dev/null >>journal 2>&1 &

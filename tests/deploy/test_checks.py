@@ -21,14 +21,14 @@ pytestmark = pytest.mark.slow
 STEPS = ["backup", "check-file", "status"]
 
 
-def run_nightly_unit(folder, programs, nodes=""):
+def run_nightly_unit(folder, programs, nodes="", variables=""):
     """As node 3, with all paths of the host in this folder. programs: the folder that has `totora`."""
 
     def here(text):
         text = re.sub("/etc/totora|/usr/local/sbin|/var/backups/totora", str(folder), text)
         return text.replace("/opt/totora/bin", str(programs))
 
-    (folder / "environment").write_text(f"TOTORA_ID=3\nTOTORA_NODES={nodes}\n")
+    (folder / "environment").write_text(f"TOTORA_ID=3\nTOTORA_NODES={nodes}\n{variables}")
     installed = re.search(r"/usr/local/sbin '-m 755' (.*)", (DEPLOY / "host/install.sh").read_text())[1]
     for script in map(DEPLOY.joinpath, installed.split()):
         (folder / script.name).write_text(here(script.read_text()))
@@ -43,6 +43,14 @@ def test_each_failure_fails_the_unit_and_prevents_no_other_step(tmp_path, failin
     (tmp_path / "totora").chmod(0o755)
     ended = run_nightly_unit(tmp_path, tmp_path)
     assert (ended.returncode, ended.stdout.split()) == (failing in STEPS, STEPS)
+
+
+def test_host_without_a_nightly_backup_still_runs_the_checks(tmp_path):
+    (tmp_path / "totora").write_text("#!/bin/sh\necho $1\n")
+    (tmp_path / "totora").chmod(0o755)
+    (tmp_path / "restic.env").touch()
+    ended = run_nightly_unit(tmp_path, tmp_path, variables="NIGHTLY_BACKUP=no")
+    assert (ended.returncode, ended.stdout.split()) == (0, ["check-file", "status"])
 
 
 @pytest.mark.parametrize(

@@ -37,7 +37,7 @@ def test_skipped_host_serves_only_after_its_switch(desk, remedy):
     assert disabled(desk) == ["1"]
     desk.run(f"{BALANCE}; ./switch.sh 2 --skip=1; FAILING='1 *restart-web*' ./switch.sh 2", code=1)
     assert disabled(desk) == ["1"]
-    desk.run(remedy)
+    desk.run(remedy, {1: ["connection refused"]})
     assert disabled(desk) == []
 
 

@@ -5,6 +5,8 @@
 - `image`: its checks of `deploy/Dockerfile`.
 - `load`: browsers that write through the balancer.
 - `machines`: the containers of `tools/hosts.sh`, and the reader who types at one of them.
+- `mirror`: copies the packages of a Python from conda-forge, because the hosts cannot reach that.
 - `projects`: a project with SQLAlchemy and one with Django, and their releases.
-- `steps`: the steps that both tests share.
+- `steps`: the steps that several runs share.
+- `upgrade`: takes a cluster of the scripts of 0.18.0 to a new Python, a small host, and a deploy with a pause.
 """

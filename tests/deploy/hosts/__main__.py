@@ -1,29 +1,29 @@
-"""Follows the page for each kind of project that is named, or for all. `tools/hosts.sh test` runs this."""
+"""Upgrades a cluster, and then follows the page for each kind of project. `tools/hosts.sh test` runs this.
+
+Arguments choose among these runs.
+"""
 
 import json
 import re
 import sys
+from functools import partial
 
 from support.waiting import eventually_in_thread
 from tests.deploy.hosts.load import WAIT_S, Load
 from tests.deploy.hosts.machines import DESK, IDS, Reader, hosts, is_ready, leader, on, say
 from tests.deploy.hosts.projects import PROJECTS
-from tests.deploy.hosts.steps import BACKUPS, create_old_server, expect_local_reads
+from tests.deploy.hosts.steps import (
+    BACKUPS,
+    FOR_TEST,
+    create_old_server,
+    expect_local_reads,
+    wait_until_ready,
+)
+from tests.deploy.hosts.upgrade import upgrade
 from tests.deploy.page import COMMANDS, NEXT_PAGE, ON_HOSTS
 from tests.machinery.pages import block, guide
 
-FOR_TEST = """
-ALERT='cat >~root/alert'
-WAIT_S=300
-UVICORN_TIMEOUT_WORKER_HEALTHCHECK=300
-GUNICORN_CMD_ARGS=--timeout=300
-""" + block(NEXT_PAGE, "ini", "WORKER")
-"""The hosts reach no service for alerts, and share a few cores."""
 FAILING = "WAIT_S=30\n"
-
-
-def wait_until_ready(id):
-    eventually_in_thread(f"host {id} is ready", lambda: is_ready(id), WAIT_S, every_s=1)
 
 
 def expect_release(load, edition, hall, workers=IDS):
@@ -301,8 +301,8 @@ def follow_page(kind):
 
 
 if __name__ == "__main__":
-    kinds = sys.argv[1:] or list(PROJECTS)
-    if not set(kinds) <= PROJECTS.keys():
-        sys.exit(f"the kinds of projects are {' and '.join(PROJECTS)}")
-    for kind in kinds:
-        follow_page(kind)
+    runs = {"upgrade": upgrade} | {kind: partial(follow_page, kind) for kind in PROJECTS}
+    if not set(sys.argv[1:]) <= runs.keys():
+        sys.exit(f"the runs are {', '.join(runs)}")
+    for name in sys.argv[1:] or runs:
+        runs[name]()

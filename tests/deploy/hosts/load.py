@@ -20,13 +20,17 @@ UPLOAD_S: Final = 40
 
 
 class Load:
-    """acknowledged: the guests that the cluster must have. unanswered: those that it may have."""
+    """acknowledged: the guests that the cluster must have. unanswered: those that it may have.
+
+    statuses: the HTTP statuses since the latest `during` began.
+    """
 
     def __init__(self, ca, guests):
         self._tls = ssl.create_default_context(cadata=ca)
         self._numbers = count()
         self._in_a_row = 0
         self.acknowledged, self.unanswered = list(guests), []
+        self.statuses = set()
 
     def request(self, method, path, body=None, headers=()):
         """The JSON of the answer. None: it has failed."""
@@ -34,6 +38,7 @@ class Load:
         with closing(connection), suppress(OSError, HTTPException):
             connection.request(method, path, body, dict(headers))
             with connection.getresponse() as response:
+                self.statuses.add(response.status)
                 return json.load(response) if response.status == 200 else None
         return None
 
@@ -53,6 +58,7 @@ class Load:
             browsers += [pool.submit(self._upload_until, ended) for _ in range(uploaders)]
             try:
                 self.wait_for_writes()
+                self.statuses.clear()
                 yield
                 self.wait_for_writes()
             finally:

@@ -1,10 +1,27 @@
-"""The steps that are the same with systemd and with Docker."""
+"""The steps that several runs share."""
 
 import re
 
-from tests.deploy.hosts.machines import DESK, IDS, on, say
+from support.waiting import eventually_in_thread
+from tests.deploy.hosts.load import WAIT_S
+from tests.deploy.hosts.machines import DESK, IDS, is_ready, on, say
+from tests.deploy.page import NEXT_PAGE
+from tests.machinery.pages import block
 
 BACKUPS = "/var/backups/totora"
+
+FOR_TEST = """
+ALERT='cat >~root/alert'
+WAIT_S=300
+UVICORN_TIMEOUT_WORKER_HEALTHCHECK=300
+GUNICORN_CMD_ARGS=--timeout=300
+CONDA_MIRROR=/share/conda-forge
+""" + block(NEXT_PAGE, "ini", "worker.py")
+"""Variables for the scripts. The hosts reach neither a service for alerts nor conda-forge, and share a few cores."""
+
+
+def wait_until_ready(id):
+    eventually_in_thread(f"host {id} is ready", lambda: is_ready(id), WAIT_S, every_s=1)
 
 
 def create_old_server(reader):
