@@ -155,7 +155,7 @@ def test_transaction_of_a_connection_fails_alone():
 
         for sql in filling():
             await transact(sql)
-        with pytest.raises(sqlite3.OperationalError, match="no effect"):
+        with pytest.raises(sqlite3.OperationalError, match=REMEDY):
             await transact(INSERT)
         await transact(OPTIMIZE)
         await transact("INSERT INTO texts (body) VALUES ('later')")
