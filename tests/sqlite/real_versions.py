@@ -4,9 +4,11 @@
 has other results of `round()`, and turns floats into other texts.
 """
 
+import platform
 import random
 import sys
 from contextlib import closing, contextmanager
+from pathlib import Path
 
 import pytest
 
@@ -24,6 +26,13 @@ MARKS = [pytest.mark.slow]
 if "_sqlite3" in sys.builtin_module_names or not all(each.exists() for each in LIBRARIES.values()):
     MARKS.append(pytest.mark.lacks("other versions of SQLite, which `tools/setup.sh sqlite` installs"))
 
+DEBIAN = "Debian 12"
+"""The key in `LIBRARIES` of this host's SQLite 3.40.1, if it has one. Only that build accepts `DELETE ... LIMIT`."""
+_RELEASE = Path("/etc/debian_version")
+_OF_HOST = Path(f"/usr/lib/{platform.machine()}-linux-gnu/libsqlite3.so.0")
+if _RELEASE.exists() and _RELEASE.read_text().startswith("12.") and _OF_HOST.exists():
+    LIBRARIES[DEBIAN] = _OF_HOST
+
 ADD_TAX = "ALTER TABLE orders ADD COLUMN tax REAL NOT NULL DEFAULT 0.19"
 
 
@@ -38,16 +47,19 @@ class Shop(Site):
         super().__init__(folder, None, 3)
         self.versions, self.orders = dict.fromkeys(self.members, OLD), {}
 
+    def environment_of(self, id):
+        return with_sqlite(self.versions[id])
+
     def _spawn(self, words, **streams):
-        version = self.versions[int(words[words.index("--id") + 1])]
+        env = self.environment_of(int(words[words.index("--id") + 1]))
         run = *LONG_TIMEOUTS, "run", "totora.sqlite.default:service"
-        return Program([*run, *words[words.index("--id") :]], with_sqlite(version), is_new=True, **streams)
+        return Program([*run, *words[words.index("--id") :]], env, is_new=True, **streams)
 
     @contextmanager
-    def client(self, *ids):
+    def client(self, *ids, timeout_s=HANG_S):
         nodes = {id: self.addresses[id] for id in ids or self.processes.running}
         database = SqlDatabase()
-        with Client(nodes, machine=database, settings=Settings(request_timeout_s=HANG_S)) as client:
+        with Client(nodes, machine=database, settings=Settings(request_timeout_s=timeout_s)) as client:
             yield client, database
 
     def sql(self, statement, *ids):
