@@ -27,7 +27,13 @@ It sorts last, so these checksums are cut off first if an entry has no room for 
 """
 
 DERIVED: Final = f"{STRICT}\0"
-"""The prefix of the checksums of values that a database computes from others. A restore computes them again."""
+"""The prefix of the checksums of stored values that a database has computed from others, as in generated columns."""
+
+COPIES_DERIVED: Final = f"{DERIVED}are copied"
+"""The name of a constant checksum, by which a node says that its snapshots contain those values.
+
+Snapshots of release 0.18.0 lack them, so no repair could end a difference from a node of that release.
+"""
 
 ONLY_NAMED: Final = f"{STRICT}\1"
 """The prefix of a part of the data that is not compared, but counts in the checksum of all parts' names.
@@ -74,7 +80,7 @@ def differing(
 
 def shown(name: str) -> str:
     """Return the name of a checksum as messages show it, without its internal prefix and suffix."""
-    return name.removeprefix(STRICT).removesuffix(OF_ROWS).removesuffix(OF_ROW)
+    return name.removeprefix(DERIVED).removeprefix(STRICT).removesuffix(OF_ROWS).removesuffix(OF_ROW)
 
 
 def fingerprint(result: Any, others: Iterable[Any] = ()) -> int:

@@ -47,6 +47,8 @@ class SqliteHooks(NamedTuple):
         one.
     restore_position: rises while SQLite works on a restore, also while it builds an index and so reads no part of the
         snapshot. Any thread may call this one too.
+    has_computed_values: whether the last restore had to compute stored generated columns, because its snapshot is from
+        release 0.18.0 or earlier. Any thread may call this one too.
     hide_file: keep other programs from reading the file. If some are connected, that needs a copy of the file, and so
         happens only if the argument allows the machine to reopen it.
     show_file: let other programs read the file.
@@ -71,6 +73,7 @@ class SqliteHooks(NamedTuple):
     discard: Callable[[], None]
     is_wal_large: Callable[[], bool]
     restore_position: Callable[[], int]
+    has_computed_values: Callable[[], bool]
     hide_file: Callable[[bool], None]
     show_file: Callable[[], None]
     visibility: Callable[[], Visibility]
@@ -95,6 +98,7 @@ NO_HOOKS: Final = SqliteHooks(
     discard=lambda: None,
     is_wal_large=lambda: False,
     restore_position=lambda: 0,
+    has_computed_values=lambda: False,
     hide_file=lambda _: None,
     show_file=lambda: None,
     visibility=Visibility,

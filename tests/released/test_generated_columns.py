@@ -1,0 +1,60 @@
+"""The snapshots of release 0.18.0 lack the values of stored generated columns, and its votes leave them out."""
+
+import os
+
+import pytest
+
+from support.waiting import HANG_S
+from tests.released.release import LIVE
+from tests.sqlite.real_versions import MARKS, NEWEST
+from tests.sqlite.test_dependencies import FORMER, Move
+
+pytestmark = [*MARKS, pytest.mark.parametrize("release", LIVE)]
+
+
+class Upgrade(Move):
+    """Three nodes that begin with the released package, and get the present one together with the other SQLite."""
+
+    def __init__(self, folder, versions, package):
+        super().__init__(folder, versions)
+        self._paths = dict.fromkeys(self.addresses, os.fspath(package))
+
+    def environment_of(self, id):
+        return super().environment_of(id) | ({"PYTHONPATH": self._paths[id]} if id in self._paths else {})
+
+    def switch(self, *ids):
+        for id in ids:
+            del self._paths[id]
+        super().switch(*ids)
+
+
+def test_new_nodes_get_the_values_only_after_the_last_upgrade_and_answer_no_others(package, tmp_path):
+    with (move := Upgrade(tmp_path, (FORMER, NEWEST), package)).processes:
+        move.begin(3)
+        move.lead(1)
+        for id in 3, 2:
+            move.switch(id)
+            move.write_rows()
+            move.require_no_other_rows()
+
+        def has_explained():
+            move.require_no_other_rows()
+            return "which totora 0.18.0 cannot supply" in move.totora("status")[1]
+
+        move.until("the status names the remedy", has_explained)
+        move.write_rows()
+        move.require_no_other_rows()
+        move.switch(1)
+        move.require_rows()
+
+
+def test_nodes_of_both_releases_agree_with_the_same_sqlite(package, tmp_path):
+    with (move := Upgrade(tmp_path, (NEWEST, NEWEST), package)).processes:
+        move.begin(2)
+        move.switch(2)
+        for leader in 1, 2:
+            move.lead(leader)
+            move.write_rows()
+            move.must(f"compare --timeout {HANG_S}")
+        move.until("the repair succeeds", lambda: move.totora("repair --id 2 --from 1")[0])
+        move.require_rows()
