@@ -230,7 +230,7 @@ def test_another_sqlite_on_the_followers_does_not_stop_the_backups(play, monkeyp
             assert set((await trial.back_up(*order))[0]) == {*GOOD, str(OLD)}
 
     start = versioned_start(monkeypatch)
-    play(scenario, start=lambda world: start_all(world, start, (OLD, NEW, NEW)))
+    play(scenario, start=lambda world: start_all(world, start, (OLD, NEW, NEW + 1)))
 
 
 # -- the commands
