@@ -123,3 +123,37 @@ def test_result_with_extra_items_is_refused(base):
             assert method.wait({}) == {"name": "a"}
             with pytest.raises(ConfigurationError, match="extra_items"):
                 method.wait({"colour": "red"})
+
+
+@dataclass
+class Receipt:
+    payments: list[Payment]
+    label = ""
+
+    def __post_init__(self):
+        self.label = f"{len(self.payments)} payments"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("base", [SqlDatabase, Transactional])
+def test_result_is_refused_if_an_attribute_would_arrive_with_the_value_of_its_class(base):
+    class Bank(base):
+        @command
+        def write(self, is_yen: bool) -> Receipt:
+            return Receipt([in_yen() if is_yen else Payment(900)])
+
+        @query
+        def read(self, is_yen: bool) -> Receipt:
+            return Receipt([in_yen() if is_yen else Payment(900)])
+
+        @query
+        def row(self) -> Payment:
+            return {"cents": 900, "another column": 1}
+
+    bank = Bank()
+    with (Service(machine=bank) if base is SqlDatabase else Service(bank)).testing():
+        for method in bank.write, bank.read:
+            assert method.wait(False).label == "1 payments"
+            with pytest.raises(ConfigurationError, match="currency is no field"):
+                method.wait(True)
+        assert bank.row.wait() == Payment(900)
