@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from ...config import Settings
+from ...state.node.in_memory import restore_of
 from ...state.node.plugin import NodeSide
 from ..objects import Objects
 from .apply.local import LocalObjects, runs_once
@@ -12,14 +13,12 @@ from .hooks import require_runnable_objects
 from .runtime import ObjectsRuntime
 
 
-class _ObjectsSide:
-    local_kind = LocalObjects
-    runtime_kind = ObjectsRuntime
-
-    def check(self, machine: object, objects: object | None, settings: Settings) -> None:
-        require_runnable_objects(machine)
-        if isinstance(objects, Objects):
-            runs_once(objects, settings)
+def _check(machine: object, objects: object | None, settings: Settings) -> None:
+    require_runnable_objects(machine)
+    if isinstance(objects, Objects):
+        runs_once(objects, settings)
 
 
-SIDE: Final[NodeSide] = _ObjectsSide()
+SIDE: Final = NodeSide(
+    LocalObjects, restore_of, lambda local, site: ObjectsRuntime(local, site).parts, _check
+)

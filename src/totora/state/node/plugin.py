@@ -2,49 +2,47 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from dataclasses import dataclass
 from pkgutil import resolve_name
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 from ...config import Settings
 from ..machine.signature import Signature
 
 if TYPE_CHECKING:
+    from ...raft.node.directory.restoring import Restore
     from ..apply.local_machine import LocalMachine
-    from .machine_runtime import MachineRuntime
+    from .machine_parts import MachineParts, Site
 
-_IN_MEMORY: Final = "totora.state.node.machine_runtime:SIDE"
-_ON_DISK: Final = "totora.state.node.stored_runtime:SIDE"
+LocalT = TypeVar("LocalT", bound="LocalMachine")
 
-
-class NodeSide(Protocol):
-    """What a node needs to run a kind of state machine."""
-
-    def check(self, machine: object, objects: object | None, settings: Settings) -> None:
-        """Check the program before anything is opened, and raise ConfigurationError if a node cannot run it.
-
-        objects: those that the node will bind, or None if it binds none.
-        """
-        ...
-
-    @property
-    def local_kind(self) -> type[LocalMachine]:
-        """The class that calls, saves and restores the state machine. Its instance is created with the `Node`."""
-        ...
-
-    @property
-    def runtime_kind(self) -> type[MachineRuntime]:
-        """The class that applies the log to the state machine while the node runs, and owns the `optional_parts`.
-
-        The node creates an instance when it starts, and passes it the instance of `local_kind`.
-        """
-        ...
+_IN_MEMORY: Final = "totora.state.node.in_memory:SIDE"
+_ON_DISK: Final = "totora.state.node.on_disk:SIDE"
 
 
-def node_side(signature: Signature) -> NodeSide:
+@dataclass(frozen=True)
+class NodeSide(Generic[LocalT]):
+    """What a node needs to run a kind of state machine.
+
+    local_kind: the class that calls, saves and restores the state machine. Its instance is created with the `Node`.
+    restore_of: returns what the opening of the data directory needs of that instance.
+    build: creates the parts that apply the log to that instance, when the node starts.
+    check: gets the machine, the objects that the node will bind (or None), and the settings, before anything is opened.
+        It raises ConfigurationError if a node cannot run that program.
+    """
+
+    local_kind: type[LocalT]
+    restore_of: Callable[[LocalT], Restore]
+    build: Callable[[LocalT, Site], MachineParts]
+    check: Callable[[object, object | None, Settings], None] = lambda *_: None
+
+
+def node_side(signature: Signature) -> NodeSide[Any]:
     """Load the `NodeSide` for a state machine. A client never needs it, nor does a node with a plain log."""
     if signature.plugin is not None:
         name = signature.plugin.node
     else:
         name = signature.methods_side or (_ON_DISK if signature.is_stored else _IN_MEMORY)
-    side: NodeSide = resolve_name(name)
+    side: NodeSide[Any] = resolve_name(name)
     return side

@@ -176,7 +176,7 @@ def election(host):
 
 def slow_write(host):
     """The thread of the local node is busy, so the confirmation of another connection is late."""
-    thread = probe.runtime(host.nodes[1]).state.machine._node.ports.machine_thread
+    thread = probe.runtime(host.nodes[1]).state._node.ports.machine_thread
     thread.submit((may_apply := threading.Event()).wait, lambda *_: None)
     try:
         host.far.execute(WRITE)

@@ -15,10 +15,10 @@ from typing import Final
 from ....environment import LOCAL_DATA
 from ....errors import RaftError
 from ....ports import Ports
-from ....raft.node.requests.requests import Requests
 from ....raft.system.disk import RealDisk
 from ....raft.system.files import remove_if_present
 from ....raft.system.forking import keep_socket_from_children
+from ....state.node.machine_parts import ConfirmRead
 from ....state.observers import Observer
 from ....state.replica.context import Context
 from ....types import LogIndex
@@ -50,13 +50,13 @@ class Confirmer(Observer):
         self,
         context: Context,
         ports: Ports,
-        requests: Requests,
+        confirm_read: ConfirmRead,
         machine: SqliteMachine,
         doubt: Callable[[], str | None],
         *,
         has_methods: bool,
     ) -> None:
-        self._context, self._ports, self._requests = context, ports, requests
+        self._context, self._ports, self._confirm_read = context, ports, confirm_read
         self._machine, self._doubt, self._has_methods = machine, doubt, has_methods
         self.confirmations = 0
         self._directory = Path()
@@ -170,7 +170,7 @@ class Confirmer(Observer):
             # A client process may have only one request pending. Anything else closes its socket.
             if worker.recv(2) == CONFIRM and worker not in self._asking:
                 self._asking[worker] = None
-                self._requests.confirm_read(CONFIRM_S, partial(self._await_index, worker))
+                self._confirm_read(CONFIRM_S, partial(self._await_index, worker))
                 return
         self._close(worker)
 
