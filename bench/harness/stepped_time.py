@@ -18,9 +18,11 @@ from unittest.mock import patch
 
 from totora.raft.system import real
 from totora.raft.system.clock import LoopClock
+from totora.raft.system.shared_socket import SharedSocket
 
 TICK_NS: Final = 5_000_000
-STALL_S: Final = 1.0
+PATIENCE: Final = 50
+STALL_S: Final = 2.0
 """After this real time without a step, the clock advances by itself, because the operation may wait for a timer."""
 
 
@@ -81,7 +83,7 @@ class SteppedTime:
 
     @contextmanager
     def installed(self) -> Generator[None]:
-        is_over = threading.Event()
+        is_over, wait = threading.Event(), SharedSocket.wait
 
         def tick() -> None:
             while not is_over.wait(TICK_NS / 1e9):
@@ -91,7 +93,13 @@ class SteppedTime:
         ticker = threading.Thread(target=tick)
         ticker.start()
         try:
-            with patch.object(real, "LoopClock", lambda loop: _SteppedClock(loop, self)):
+            with (
+                patch.object(real, "LoopClock", lambda loop: _SteppedClock(loop, self)),
+                # A caller that reads the client's socket itself waits in real time. It must not give up on a busy machine.
+                patch.object(
+                    SharedSocket, "wait", lambda socket, timeout_ms: wait(socket, timeout_ms * PATIENCE)
+                ),
+            ):
                 yield
         finally:
             is_over.set()

@@ -9,7 +9,6 @@ from __future__ import annotations
 from itertools import islice, takewhile
 from typing import Any, Final
 
-from ...sqlite.methods.recording import only_reads
 from ...sqlite.schema.layouts import SEQUENCES
 from ...sqlite.schema.sql_text import statement_of, tokens_of
 from .output import Result
@@ -53,7 +52,7 @@ def _escapes_count(part: Part) -> bool:
         case "insert" | "update":
             return list(islice(tokens_of(part.text), 1, 3)) == ["or", "replace"]
         case "with":
-            return not only_reads(statement_of(part.text))
+            return not statement_of(part.text).only_reads
         case "create":
             # SQLite does not count the rows that CREATE TABLE ... AS SELECT writes.
             return {"table", "as"} <= set(takewhile("(".__ne__, tokens_of(part.text)))

@@ -49,7 +49,7 @@ class Jobs:
 
         def work() -> T:
             nonlocal has_begun
-            if uses_version:
+            if uses_version and not local.data.is_ready_for(version, rules):
                 local.data.use_rules(rules)
                 local.data.use_version(version)
             has_begun = True

@@ -87,8 +87,8 @@ class OutsideReaders:
 
     @property
     def _is_learner(self) -> bool:
-        raft = self._context.raft
-        return not raft.configuration.is_voter(raft.id)
+        state = self._context.raft.state
+        return not state.configuration.is_voter(state.id)
 
     @property
     def _may_be_wrong(self) -> bool:
