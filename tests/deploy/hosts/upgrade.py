@@ -57,6 +57,8 @@ def start_with_former_scripts(reader, project):
     project.prepare()
     reader.replace("~/shop/requirements.txt", project.with_extras(REQUIREMENT), FORMER_REQUIREMENT)
     reader.append("~/shop/shop/urls.py", _COMPUTE_PRICES)
+    # Writes pause once during an upgrade of SQLite, and on shared cores that may exceed the default of 5 s.
+    reader.append("~/shop/shop/settings.py", "DATABASES['default']['OPTIONS']['timeout'] = 45\n")
     reader.run("cp -r ~/former/deploy ~/cluster; cd ~/cluster; totora certs node-1 node-2 node-3 node-4")
     reader.run(f"totora certs --dir ~/site site=10.0.0.{DESK}; cp ~/site/site.* .")
     reader.write("environment", project.environment + FOR_TEST)
