@@ -41,6 +41,14 @@ class Memory:
         pass
 
 
+class Snapshotted(Memory):
+    def snapshot(self):
+        yield b"state"
+
+    def restore(self, parts):
+        list(parts)
+
+
 class Stored(Memory):
     is_storage_failure = None
 
@@ -71,28 +79,30 @@ class Methods(SqliteMachine):
         self._execute(self, number, cost_ms)
 
 
-MACHINES = {"log": lambda _: None, "memory": Memory, "stored": Stored, "methods": Methods}
+MACHINES = {"log": lambda _: None, "memory": Snapshotted, "stored": Stored, "methods": Methods}
 
 
 class Call(NamedTuple):
     outcome: str
     ended_s: float
+    sender: int
 
 
 class Trial:
     """A cluster of three and its senders.
 
     limited: the function of the manual through which `offer` makes its calls.
+    knows_all_nodes: whether a client has the addresses of all nodes, and not only that of the first leader.
     calls: the calls that have ended, by their numbers.
     executed: the numbers of the commands that have run, in that order.
     """
 
-    def __init__(self, case, limited=None):
-        self._limited = limited
+    def __init__(self, case, limited=None, *, seed=1, settings=None, knows_all_nodes=False):
+        self._limited, self._knows_all_nodes = limited, knows_all_nodes
         self.case, self.calls, self.executed, self.tasks = case, {}, {}, []
         self.world = World(
-            1,
-            settings=Settings(),
+            seed,
+            settings=settings or Settings(),
             entry_type=Order if case.kind == "log" else None,
             machine=lambda: MACHINES[case.kind](self._execute),
         )
@@ -131,9 +141,10 @@ class Trial:
 
         result = self.world.run(play)
         for number, call in self.calls.items():
-            assert call.outcome in ("acknowledged", "OutcomeUnknown") or number not in self.executed, call
+            may_have_effect = call.outcome in ("acknowledged", "OutcomeUnknown", "SessionExpired")
+            assert may_have_effect or number not in self.executed, call
         for sender in range(self.case.senders):
-            own = [number for number in self.executed if number % self.case.senders == sender]
+            own = [number for number in self.executed if self.calls[number].sender == sender]
             own = [number for number in own if self.calls[number].outcome == "acknowledged"]
             assert own == sorted(own), "the calls of a sender keep their order"
         return result
@@ -141,7 +152,9 @@ class Trial:
     async def _client(self, stack):
         machine, ports = MACHINES[self.case.kind](None), self.world.client_ports(self.world.fork())
         types = {"entry_type": Order} if machine is None else {"machine": machine}
-        client = Client({self.leader.id: self.world.nodes[self.leader.id]}, ports=lambda: ports, **types)
+        nodes = self.world.nodes
+        known = nodes if self._knows_all_nodes else {self.leader.id: nodes[self.leader.id]}
+        client = Client(known, ports=lambda: ports, **types)
         return await stack.enter_async_context(client), machine
 
     def set_links(self, trip_ms, bytes_per_s=None):
@@ -150,16 +163,22 @@ class Trial:
                 if one is not other:
                     self.world.network.set_distance(one.name, other.name, round(trip_ms * 5e5), bytes_per_s)
 
-    def call(self, timeout_s=5, limited=None, cost_ms=None):
-        """Begin a call, and return a task with the name of its outcome."""
+    def call(self, timeout_s=5, limited=None, cost_ms=None, *, sender=None, picture=None, is_proposal=False):
+        """Begin a call, and return a task with the name of its outcome.
+
+        sender: any number that selects the sender. By default, the senders take turns.
+        is_proposal: whether the caller waits only for the commit, and not for the result.
+        """
         number, cost_ms = len(self.tasks), self.case.command_ms if cost_ms is None else cost_ms
-        api, machine = self.senders[number % len(self.senders)]
+        sender = (number if sender is None else sender) % len(self.senders)
+        picture = self._picture if picture is None else picture
+        api, machine = self.senders[sender]
 
         def send():
             if self.case.kind == "methods":
-                return machine.order.using(timeout_s=timeout_s)(number, cost_ms, self._picture)
-            method = api.propose if self.case.kind == "log" else api.apply
-            return method(Order(number, cost_ms, self._picture), timeout_s=timeout_s)
+                return machine.order.using(timeout_s=timeout_s)(number, cost_ms, picture)
+            method = api.propose if self.case.kind == "log" or is_proposal else api.apply
+            return method(Order(number, cost_ms, picture), timeout_s=timeout_s)
 
         async def call():
             outcome = "acknowledged"
@@ -167,7 +186,7 @@ class Trial:
                 await (send() if limited is None else limited(send))
             except Exception as error:
                 outcome = type(error).__name__
-            self.calls[number] = Call(outcome, self.now_s)
+            self.calls[number] = Call(outcome, self.now_s, sender)
             return outcome
 
         self.tasks.append(self.world.task(call()))

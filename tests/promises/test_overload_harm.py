@@ -1,69 +1,43 @@
-"""Compares random loads with and without the holding of calls. They fit, except during disturbances that end.
+"""Compares random loads with and without the holding of calls.
 
-At first, such a disturbance looks like a lasting overload, so holding may lose a call that would have succeeded.
-The machine is a stored one, because a slow command in memory would stop all simulated hosts.
+At first, a disturbance looks like a lasting overload, so holding may lose a call that would have succeeded.
 """
-
-import random
 
 import pytest
 
-from tests.promises.offering import Case, Trial
+from tests.promises.disturbed_loads import Load
 from totora.raft.session.overload import Overload
 
 pytestmark = pytest.mark.slow
 
-TIMEOUT_S = 2
-COMMAND_MS = 100
-POSSIBLE_PER_S = 1_000 / COMMAND_MS
+SEEDS = range(1, 31)
+"""The first seeds, without a selection. Their loads must have enough calls to measure one loss in a thousand."""
 
 
-def random_load(seed):
-    """Return a case, and the start, the timeout and the cost of each call."""
-    chance, calls = random.Random(seed), []
-    place = chance.choice(["client", "leader", "follower"])
-    timeouts_s = chance.choice([[TIMEOUT_S], [TIMEOUT_S] * 4 + [0.2 * TIMEOUT_S, 4 * TIMEOUT_S]])
-    costs_ms = chance.choice([[COMMAND_MS], [2, 2, 96, 300]])
-
-    def stream(share, at_s, end_s):
-        while (at_s := at_s + chance.expovariate(share * POSSIBLE_PER_S)) < end_s:
-            calls.append((at_s, chance.choice(timeouts_s), chance.choice(costs_ms)))
-
-    stream(chance.uniform(0.3, 0.85), 0, 10 * TIMEOUT_S)
-    for disturbance in ["surge", *chance.sample(["surge", "burst", "slow"], chance.choice([0, 1, 2]))]:
-        at_s, lasts_s = chance.uniform(0.5, 3) * TIMEOUT_S, chance.uniform(0.3, 1.5) * TIMEOUT_S
-        if disturbance == "surge":
-            stream(chance.uniform(1.5, 4), at_s, at_s + lasts_s)
-        elif disturbance == "burst":
-            stream(100, at_s, at_s + lasts_s / 100)
-        else:
-            calls.append((at_s, 60, lasts_s * 1_000))
-    return Case("stored", place, trip_ms=chance.choice([1, 50, 200])), sorted(calls)
+def play_both(seed):
+    """Return the load of a seed as played without holding, and with it."""
+    limited, release = set(), Overload.release
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Overload, "release", lambda sender, now: limited.add(sender) or release(sender, now))
+        after = Load(seed).play()
+        if not limited:  # No sender has had a limit, so a run without holding would be the same.
+            return after, after
+        # A sender that measures no answer never begins a limit.
+        patch.setattr(Overload, "committed", lambda *_: None)
+        return Load(seed).play(), after
 
 
-def acknowledged(seed):
-    """Play a load, and return the numbers of its calls that succeed."""
-    case, calls = random_load(seed)
-
-    async def scenario(trial):
-        began_s = trial.now_s
-        for at_s, timeout_s, cost_ms in calls:
-            await trial.world.sleep(max(0, began_s + at_s - trial.now_s))
-            trial.call(timeout_s, cost_ms=cost_ms)
-
-    trial = Trial(case)
-    trial.run(scenario)
-    return {number for number, call in trial.calls.items() if call.outcome == "acknowledged"}
+def count_only_in(load, other):
+    """Return how many calls have succeeded in `load`, but not in `other`."""
+    return len(load.acknowledged - other.acknowledged) + max(0, load.worker_count - other.worker_count)
 
 
-def test_holding_loses_at_most_one_call_in_a_thousand_and_wins_more(monkeypatch):
-    total = lost = won = 0
-    for seed in range(11):
-        after = acknowledged(seed)
-        with monkeypatch.context() as patch:
-            # A sender that measures no answer never begins a limit.
-            patch.setattr(Overload, "committed", lambda *_: None)
-            before = acknowledged(seed)
-        total, lost, won = total + len(before), lost + len(before - after), won + len(after - before)
-    assert lost <= total / 1_000, (total, lost, won)
-    assert won > lost, (total, lost, won)
+def test_holding_loses_at_most_one_call_in_a_thousand_and_wins_more():
+    total, lost, won = 0, {}, {}
+    for seed in SEEDS:
+        before, after = play_both(seed)
+        total += len(before.acknowledged) + before.worker_count
+        lost[seed], won[seed] = count_only_in(before, after), count_only_in(after, before)
+    assert total >= 2_000
+    assert sum(lost.values()) <= total / 1_000, (total, lost)
+    assert sum(won.values()) > sum(lost.values()), (lost, won)
