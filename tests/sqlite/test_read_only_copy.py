@@ -19,6 +19,7 @@ from tests.cli.advice.site import Site
 from tests.machinery.pages import ROOT
 from tests.sqlite.checked_files import Applied, Recorded
 from totora import Node, RaftError
+from totora.sqlite.disk import hiding
 from totora.sqlite.disk.files import DatabaseFile
 
 LEARNER = 3
@@ -236,6 +237,40 @@ def test_connection_that_has_not_read_yet_never_mixes_two_files(tmp_path):
             with pytest.raises(sqlite3.DatabaseError):
                 unused.execute(WORDS)
             assert writer.execute(WORDS).fetchall() == [("new",)]
+
+
+@pytest.mark.skipif(os.name != "posix", reason="only POSIX has these permissions")
+@pytest.mark.parametrize("cause", ["first opening", "restore", "discard", "quarantine"])
+def test_other_users_cannot_open_a_new_file_before_it_is_locked(cause, tmp_path, monkeypatch):
+    """A reader reconnects as soon as the former file fails it, and could never be shut out afterwards."""
+    file, modes = tmp_path / "state.sqlite", []
+
+    def lock_byte(descriptor, offset, *, is_exclusive):
+        modes.append(stat.S_IMODE(os.fstat(descriptor).st_mode))
+        # With a quarantine, the first try meets a connected reader, so that the machine continues with a copy.
+        return cause != "quarantine" or len(modes) > 1
+
+    def open_machine():
+        machine.open(tmp_path)
+
+    with closing(sqlite3.connect(usual := tmp_path / "usual")) as connection:
+        connection.execute("CREATE TABLE words (word)")
+    with closing(machine := Applied()):
+        hooks = machine.__totora_hooks__()
+        if cause != "first opening":
+            open_machine()
+        monkeypatch.setattr(hiding, "lock_byte", lock_byte)
+        {
+            "first opening": open_machine,
+            "restore": lambda: machine.restore(iter(list(machine.snapshot()))),
+            "discard": hooks.discard,
+            "quarantine": lambda: hooks.hide_file(True),
+        }[cause]()
+        assert set(modes) == {0o600}
+        assert hooks.visibility() == (True, cause == "quarantine")
+        hooks.show_file()
+        for suffix in "", "-wal", "-shm":
+            assert Path(f"{file}{suffix}").stat().st_mode == usual.stat().st_mode
 
 
 @pytest.mark.slow
