@@ -300,6 +300,19 @@ def test_method_that_a_constructor_caches_is_refused(is_closure):
         pass
 
 
+def test_only_a_class_with_methods_of_the_user_pays_for_the_guard():
+    class OnlyConnections(SqlDatabase, since=2):
+        tables = "CREATE TABLE notes (text)"
+
+    class OwnReads(OnlyConnections):
+        @query
+        def count(self) -> int:
+            return 0
+
+    kinds = SqlDatabase, OnlyConnections, OwnReads, Notes
+    assert [kind.__getattribute__ is object.__getattribute__ for kind in kinds] == [True, True, False, False]
+
+
 def test_class_with_apply_keeps_its_attributes():
     class Counting(SqliteMachine):
         calls = 0
