@@ -16,6 +16,7 @@ from ...raft.core.messages import Message
 from ...raft.node.health.metrics import Metric
 from ...raft.node.health.state_health import Fault, PeerExecutors
 from ...raft.node.node_context import NodeContext
+from ...raft.node.node_links import PeerReleases
 from ...raft.node.peers import Peers
 from ...raft.node.requests.requests import Requests
 from ...raft.node.requests.statements import StepTaker
@@ -32,7 +33,6 @@ from ..supervision.supervisor import Supervisor
 from .optional_parts import Admitting, Executing, Migrations
 
 if TYPE_CHECKING:
-    from ..execution.releases import Releases
     from ..stored.file_checker import FileChecker
 
 ConfirmRead: TypeAlias = Callable[[float | None, Callable[[LogIndex | RaftError], None]], None]
@@ -103,7 +103,7 @@ class MachineParts:
 
     executor: Executing | None = None
     admission: Admitting | None = None
-    releases: Releases | None = None
+    releases: PeerReleases | None = None
     migrations: Migrations | None = None
     peer_executors: PeerExecutors | None = None
     file_checker: FileChecker | None = None
