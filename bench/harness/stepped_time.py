@@ -21,7 +21,8 @@ from totora.raft.system.clock import LoopClock
 from totora.raft.system.shared_socket import SharedSocket
 
 TICK_NS: Final = 5_000_000
-PATIENCE: Final = 50
+TIMEOUT_FACTOR: Final = 50
+"""How much longer than usual a caller waits for an answer on the socket of its client."""
 STALL_S: Final = 2.0
 """After this real time without a step, the clock advances by itself, because the operation may wait for a timer."""
 
@@ -97,7 +98,7 @@ class SteppedTime:
                 patch.object(real, "LoopClock", lambda loop: _SteppedClock(loop, self)),
                 # A caller that reads the client's socket itself waits in real time. It must not give up on a busy machine.
                 patch.object(
-                    SharedSocket, "wait", lambda socket, timeout_ms: wait(socket, timeout_ms * PATIENCE)
+                    SharedSocket, "wait", lambda socket, timeout_ms: wait(socket, timeout_ms * TIMEOUT_FACTOR)
                 ),
             ):
                 yield

@@ -74,7 +74,11 @@ def _booking(callers: int) -> Program:
         urls = [f"sqlite+totora:///{__name__}:CALLERS.{name}?timeout={HANG_S}" for name in services]
         orms, guests = [Orm(url, begins_at_once=False) for url in urls], count()
         orms[0].load()
-        return [lambda orm=orm: orm.book(1, str(next(guests))) for orm in orms]
+
+        def book(orm: Orm) -> int:
+            return orm.book(1, str(next(guests)))
+
+        return [partial(book, orm) for orm in orms]
 
     return Program(SqlDatabase, list(services.values()), prepare)
 
