@@ -133,3 +133,25 @@ def test_list_of_parts_has_no_limit(snapshot):
 
     Machine.snapshot = snapshot
     World(1, size=1, machine=Machine).run(scenario)
+
+
+def test_checkpoints_of_a_slow_snapshot_leave_most_of_the_time_to_commands():
+    """The snapshot has few bytes, so its size alone would make the next checkpoint due at once."""
+    began_ns = []
+
+    class Machine(machine_of("list", "list")):
+        def snapshot(self):
+            began_ns.append(world.loop.now_ns)
+            return slowly(world, 500)
+
+    async def scenario(world):
+        node = await world.hosts[1].start()
+        while len(began_ns) < 5:
+            await node.apply(0, timeout_s=30)
+            await asyncio.sleep(1)
+        await world.stop_all()
+
+    world = World(1, size=1, machine=Machine)
+    world.run(scenario)
+    # Four snapshots take 20 s. A comparison may directly follow a checkpoint, so only their total share is limited.
+    assert began_ns[4] - began_ns[0] >= 100_000 * MS
