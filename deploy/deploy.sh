@@ -29,7 +29,7 @@ export MIGRATIONS_STATE="This run has not begun the migrations of release $relea
 find_pause
 require_pause_for_older_sqlite "$release"
 require_pause_for_breaking_migrations "$release"
-[ -z "$PAUSE" ] || pause_site
+if will_be_paused; then pause_site; fi
 echo "Taking a backup."
 on "$FIRST" totora-backup
 MIGRATIONS_STATE="The migrations of release $release may have run in part."
