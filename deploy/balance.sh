@@ -13,7 +13,8 @@ awk 1 "$2" "$3" | ssh "$balancer" "umask 077; mkdir -p /etc/haproxy/new; cat >/e
 {
     cat haproxy.cfg
     for id in $IDS; do
-        has_server "$id" || continue
+        # FIRST lacks a SERVER only if all hosts do. Another program then serves, such as one in an edited web.service.
+        if has_server "$FIRST" && ! has_server "$id"; then continue; fi
         echo "    server host$id $(host_of "$id"):8000$(! is_skipped "$id" || echo ' disabled')"
     done
 } | ssh "$balancer" "set -e; cd /etc/haproxy/new

@@ -39,6 +39,12 @@ def test_host_without_a_web_server_gets_no_requests_and_no_heavy_work(desk):
     assert len(desk.steps("restart-web")) == 3
 
 
+def test_balancer_keeps_all_hosts_if_none_has_the_variable_server(desk):
+    desk.write("environment", f"{FOR_DJANGO}SERVER=''")
+    desk.run(BALANCE)
+    assert re.findall(r"server host(\d)", (desk.folder / "balancer.cfg").read_text()) == ["1", "2", "3"]
+
+
 def test_replacement_adds_a_learner_only_if_its_host_is_one(desk):
     desk.write("environment-3", LEARNER)
     for id in 2, 3:
