@@ -17,6 +17,7 @@ def start(tmp_path):
             machine = kind()
             machine.open(tmp_path / name)
             opened.callback(machine.close)
+            machine.__totora_hooks__().show_file()  # A node does this once it runs.
             return machine
 
         yield start

@@ -1,7 +1,6 @@
 """No protection harms a healthy cluster, with real processes and two real versions of SQLite."""
 
 import os
-import re
 import shutil
 import sqlite3
 import subprocess
@@ -10,7 +9,6 @@ from contextlib import closing
 
 import pytest
 
-from support.waiting import HANG_S
 from tests.cli.shell import TOTORA
 from tests.machinery.pages import ROOT, block, guide
 from tests.sqlite.machines import UP_TO
@@ -91,23 +89,11 @@ def test_steps_for_a_new_operating_system_keep_the_rows_also_in_a_rebuild(shop):
     shop.require_orders()
 
 
-def test_upgrade_under_writes_keeps_the_last_node_with_the_original_rows(shop):
-    for id in 3, 2:
-        shop.must(f"status --can-stop {id} --timeout {HANG_S}")
+def test_upgrade_under_writes_releases_each_host_without_another_command(shop):
+    for id in 3, 2, 1:
+        shop.order()
+        shop.until(f"node {id} may stop", lambda id=id: shop.totora(f"status --can-stop {id}")[0])
         shop.upgrade(id)
-    shop.lead(1)
-    shop.order()
-    shop.until("their sums have differed", lambda: all(shop.statuses()[id].replaced for id in (2, 3)))
-
-    def refusal():
-        shop.order()  # Their next copy waits for a minute.
-        return re.search("last voter with the original rows.*", shop.totora("status --can-stop 1")[1])
-
-    first, otherwise = shop.until("the stop is refused", refusal)[0].split("If that fails")
-    if not shop.totora(re.search("`totora (.*)`", first)[1])[0]:
-        shop.run_commands(otherwise)
-    shop.must(f"status --can-stop 1 --timeout {HANG_S}")
-    shop.upgrade(1)
     shop.require_orders()
 
 

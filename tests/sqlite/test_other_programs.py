@@ -198,7 +198,7 @@ def test_commit_for_which_a_trial_has_waited_is_noticed(start, tmp_path, monkeyp
 
 def test_trial_that_stops_the_node_raises_no_alarm(start, monkeypatch):
     def fail_after_writing(file, *arguments):
-        with closing(file.connect_writer()) as connection, arguments[-1](connection):
+        with closing(file.connect_writer()) as connection, arguments[-2](connection):
             connection.execute("PRAGMA cache_size = 1")
             connection.execute("CREATE TABLE t AS SELECT zeroblob(1e6)")
             raise LocalFailure("disk I/O error")

@@ -1,6 +1,7 @@
 """When an addition to SQLite methods still needs a mark, and what `check_upgrade` says about a release."""
 
 from contextlib import closing
+from dataclasses import replace
 
 import pytest
 
@@ -46,6 +47,8 @@ async def load_level_14(log, site):
         await start(site)
         await site.world.stop_all()
     log.load(site.world, f"cluster of {len(site.world.hosts)}")
+    # SQLite 3.40.1 has written that log, and the hosts have no file with its rows.
+    site.world.settings = replace(site.world.settings, accept_replay=100)
 
 
 @pytest.mark.slow
