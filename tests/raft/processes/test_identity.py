@@ -86,8 +86,10 @@ def test_membership_comes_from_the_log_and_not_from_another_list(tmp_path: Path)
     async def scenario() -> None:
         async with running(nodes, tmp_path) as started:
             await started[1].propose("committed")
-        alone = Node(1, {1: nodes[1]}, entry_type=str, data_dir=tmp_path / "node-1", settings=QUICK)
-        async with alone:
+        options = {"entry_type": str, "data_dir": tmp_path / "node-1", "settings": QUICK}
+        with pytest.raises(ConfigurationError, match="lists only itself"):
+            await Node(1, {1: nodes[1]}, **options).start()
+        async with Node(1, {1: nodes[1]}, join=True, **options) as alone:
             with pytest.raises(Unavailable, match="1 of 3 voters reachable from node 1"):
                 await alone.propose("alone", timeout_s=0.5)
 
