@@ -5,6 +5,7 @@ from __future__ import annotations
 import sqlite3
 import subprocess
 import sys
+from collections import defaultdict
 from contextlib import contextmanager
 
 from totora import SqliteMachine
@@ -79,3 +80,10 @@ def idle_reader(file):
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as reader:
         assert reader.stdout.readline()
         yield
+
+
+def content(machine):
+    found = defaultdict(bytes)
+    for name, data in machine.content():
+        found[name] += data
+    return found

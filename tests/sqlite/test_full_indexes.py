@@ -7,7 +7,7 @@ from typing import ClassVar
 
 import pytest
 
-from tests.sqlite.test_uncommitted import Pair, Scripted
+from tests.sqlite.pairs import Pair, Scripted
 from totora import SqliteMachine, command
 from totora.rules import RULES
 from totora.sim.sqlite_connections import ConnectedCluster, execute, read

@@ -8,8 +8,7 @@ from contextlib import closing
 import pytest
 
 from tests.sqlite.existing import execute, export, machine_of, restore, schema_of, select
-from tests.sqlite.machines import machine_with
-from tests.sqlite.test_snapshots import content
+from tests.sqlite.machines import content, machine_with
 from totora import ConfigurationError
 from totora.state.machine.checksums import ONLY_NAMED
 
