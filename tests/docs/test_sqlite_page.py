@@ -5,6 +5,7 @@ import re
 import shutil
 import sqlite3
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
@@ -16,13 +17,14 @@ from unittest import mock
 from urllib.request import ProxyHandler, build_opener
 from uuid import UUID
 
+import pydantic
 import pytest
 
 import totora
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.machinery.pages import ROOT, Terminal, block, guide, patched, write_files
-from totora import ConfigurationError, InvalidRequest, RaftError
+from totora import ConfigurationError, InvalidRequest, NotYet, RaftError
 from totora.sim import Cluster
 
 pytestmark = pytest.mark.slow
@@ -34,9 +36,9 @@ WITH_PRICE = patched(STORE, block(PAGE, "diff", "migrations"))
 CALL = "totora call --timeout 60 --objects store:service"
 
 
-def inline(words):
+def inline(words, page=PAGE):
     """The code within a sentence of the page that has these words."""
-    (found,) = {each for each in re.findall(r"`([^`\n]+)`", PAGE) if words in each}
+    (found,) = {each for each in re.findall(r"`([^`\n]+)`", page) if words in each}
     return found
 
 
@@ -185,6 +187,43 @@ def test_results_are_decoded_by_their_annotation(load):
             store.library.times.wait(stored)
 
 
+def test_time_with_an_offset_is_converted_to_utc(load):
+    source = extended("""
+        @command
+        def lend(self, title: str, due: datetime) -> str:
+            return due.isoformat()
+
+        @command
+        def record(self, loan: Loan) -> str:
+            return loan.due.isoformat()
+    """)
+    store = load(block(PAGE, "py", "pydantic") + source)
+    *setup, call = block(PAGE, "py", "fromisoformat").splitlines()
+    exec("\n".join(setup), vars(store))  # noqa: S102
+    with store.service.testing():
+        assert eval(call, vars(store)) == "2027-01-31T09:00:00+00:00"  # noqa: S307
+        with pytest.raises(InvalidRequest, match="astimezone"):
+            store.library.lend.wait("Emma", store.due)
+        loan = store.Loan(title="Emma", due="2027-01-31T10:00+01:00")
+        assert store.library.record.wait(loan) == "2027-01-31T09:00:00+00:00"
+    with pytest.raises(pydantic.ValidationError, match="timezone"):
+        store.Loan(title="Emma", due="2027-01-31T10:00")
+
+
+def test_caller_waits_for_a_book(load):
+    store = load(extended(block(PAGE, "py", "raise NotYet")) + block(PAGE, "py", "except NotYet"))
+    with store.service.testing(), ThreadPoolExecutor(1) as pool:
+        assert store.wait_for_book("Sanditon", 0.5) is None
+        with mock.patch.object(store, "NotYet", wraps=NotYet) as refusal:
+            waiting = pool.submit(store.wait_for_book, "Sanditon", HANG_S)
+            eventually_in_thread("the query has found no book", lambda: refusal.called)
+            store.library.add.wait("Emma")
+            eventually_in_thread("the query has run again", lambda: refusal.call_count > 1)
+            assert not waiting.done()
+            id = store.library.add.wait("Sanditon")
+            assert waiting.result(HANG_S) == id
+
+
 def test_first_rows_are_in_tables(load):
     store = load(STORE.replace(TABLES, f"{TABLES}; {inline('INSERT INTO books')}"))
     with store.service.testing():
@@ -249,7 +288,8 @@ def test_rows_are_corrected_after_a_switch_from_the_base_class(project, tmp_path
     with closing(sqlite3.connect(tmp_path / "plain.db")) as db:
         assert db.execute("SELECT title FROM books").fetchall() == [(" Emma ",)]
 
-    project.deploy(STORE.replace("class Library(SqlDatabase)", inline("since=2")))
+    reference = (ROOT / "docs/reference/connections.md").read_text()
+    project.deploy(STORE.replace("class Library(SqlDatabase)", inline("SqlDatabase, since=2", reference)))
     project.run("totora finalize --timeout 60")
     assert "Emma" in project.run(commands)
     assert project.titles() == ["Emma"]
@@ -345,26 +385,13 @@ def test_mock_patches_the_class(load):
 
 
 def test_simulator_survives_a_fault(load):
-    names = vars(load()) | {"Cluster": Cluster}
-    exec(inline("machine=Library"), names)  # noqa: S102
-    with names["cluster"] as cluster:
-        library = eval(inline("cluster.attach"), names)  # noqa: S307
-        library.add.wait("Emma")
-        cluster.kill(cluster.leader())
-        library.add.wait("Sanditon")
-        assert library.titles.wait() == ["Emma", "Sanditon"]
+    exec(block(PAGE, "py", "cluster.kill"), vars(load()))  # noqa: S102
 
 
-def test_simulator_plays_a_deploy(load):
+def test_simulator_plays_a_deploy(load, monkeypatch):
     old, new = load(), load(STORE.replace("title: str)", "title: str, note: str | None = None)"))
-    names = {"Cluster": Cluster, "OldLibrary": old.Library, "Library": new.Library}
-    exec(inline("release = OldLibrary"), names)  # noqa: S102
-    with eval(inline("machine=lambda"), names) as cluster:  # noqa: S307
-        cluster.start()
-        former, later = cluster.attach(old.Library()), cluster.attach(new.Library())
-        exec(inline("release = Library"), names)  # noqa: S102
-        for id in cluster.ids:
-            cluster.restart(id).settle()
-            former.add.wait("Emma")
-            later.add.wait("Sanditon", "unfinished")
-        assert former.titles.wait() == later.titles.wait() == ["Emma", "Sanditon"] * 3
+    monkeypatch.setitem(sys.modules, "old", old)
+    monkeypatch.setitem(sys.modules, "new", new)
+    example = block(PAGE, "py", "cluster.restart")
+    assert '"Sanditon")' in example
+    exec(example.replace('"Sanditon")', '"Sanditon", "unfinished")'), {})  # noqa: S102
