@@ -4,12 +4,8 @@ Results name the classes of exceptions, and of values without an annotation. Oth
 class of totora keeps its name when its module moves. `tests/released/test_class_names.py` finds those that need `encoded_as`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Final, TypeVar
-
-C = TypeVar("C", bound=type)
+from typing import Final
 
 FIXED_NAMES: Final[dict[str, str]] = {}
 """The encoded name of each imported class with `encoded_as`, by the `module:name` of its definition."""
@@ -17,7 +13,7 @@ FIXED_NAMES: Final[dict[str, str]] = {}
 _CLASSES: Final[dict[str, type]] = {}
 
 
-def encoded_as(name: str, *earlier: str) -> Callable[[C], C]:
+def encoded_as[C: type](name: str, *earlier: str) -> Callable[[C], C]:
     """Return a class decorator that fixes the name under which a class is sent and stored. Subclasses keep their own.
 
     earlier: the names that the class had in older releases. They are still decoded, but never written.

@@ -1,7 +1,5 @@
 """The environment variables that say how to reach a cluster, for `Service` and the command line."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Decodes the text that users give in files and pipes. It is UTF-8, with or without a byte-order mark."""
 
-from __future__ import annotations
-
 
 def decode_text(data: bytes | bytearray, first_line: int = 1, *, for_null: str = "remove it") -> str:
     """Decode one or more lines. Raises ValueError with the line and the remedy if they are no such text.

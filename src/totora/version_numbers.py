@@ -7,8 +7,6 @@ The two numbers increase independently. So versions are compared with `includes`
 that does not know the upper bits reads one large program version, and refuses to start where it is in force.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from .rules import Rule

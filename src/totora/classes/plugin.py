@@ -1,7 +1,5 @@
 """The entry points by which the lower layers reach this package."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ..state.machine.plugin import RESTORE_MARKS, Plugin

@@ -4,24 +4,19 @@ The commands that operate a cluster need only the Raft library. But a log may ha
 snapshot of etcd, and a node may get --etcd. The data or an option selects such a part, so it is loaded by name, like a command.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol, cast
+from typing import Any, Protocol, cast
 
 from ..types import Address, NodeId
-
-# These modules are not imported at run time here, because each command needs only some of them.
-if TYPE_CHECKING:
-    from ..offline.points import Wanted
-    from .inspection.entries import LogDecoder
-    from .support.callee import Callee
-    from .support.cluster_options import ClusterOptions
-    from .support.listeners import ListenerOptions
-    from .support.node_options import NodeOptions
+lazy from ..offline.points import Wanted
+lazy from .inspection.entries import LogDecoder
+lazy from .support.callee import Callee
+lazy from .support.cluster_options import ClusterOptions
+lazy from .support.listeners import ListenerOptions
+lazy from .support.node_options import NodeOptions
 
 
 class EtcdSnapshot(Protocol):

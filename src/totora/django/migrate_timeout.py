@@ -7,8 +7,6 @@ record failed, the next `migrate` would run that migration again.
 
 # pyright: basic
 
-from __future__ import annotations
-
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 

@@ -5,8 +5,6 @@ With ASGI too, Django signals the start and the end of a request in the thread t
 
 # pyright: basic
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Callable

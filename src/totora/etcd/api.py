@@ -1,7 +1,5 @@
 """`Etcd`: a key-value store with the semantics of etcd, for Python and for clients of etcd."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Awaitable, Iterable
 from contextlib import AbstractAsyncContextManager
@@ -43,9 +41,10 @@ from .wire.kv import (
     TxnRequest,
     TxnResponse,
 )
-from .wire.message import Kind, M, Message, fields_of
+from .wire.message import Kind, Message, fields_of
 from .wire.protobuf import decode, encode
 from .wire.status import Code, EtcdError
+lazy from .server.listener import Port, serve
 
 PAGE: Final = 500
 """The number of keys that `Etcd.items` reads in one request."""
@@ -127,8 +126,6 @@ class Etcd(ReadyMade[Store]):
                 f"the lifetime of tokens must be above 0 and at most {SECONDS_MAX:,.0f} s, not {token_ttl_s}"
             )
         endpoint = checked_listener(address, tls, "etcd", insecure_plaintext=insecure_plaintext)
-        from .server.listener import Port, serve
-
         return serve(
             self.machine,
             [Port(endpoint, tls)],
@@ -310,7 +307,7 @@ def _accepted(answer: Answer) -> Answer:
     return answer
 
 
-def _decoded(kind: type[M], answer: Answer) -> M:
+def _decoded[M: Message](kind: type[M], answer: Answer) -> M:
     return decode(kind, _accepted(answer).body)
 
 

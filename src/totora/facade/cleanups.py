@@ -1,7 +1,5 @@
 """Tasks that give back locks and jobs. A node, client or process that ends waits briefly for them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from typing import Any, Final

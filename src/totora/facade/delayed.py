@@ -1,7 +1,5 @@
 """`Delayed`: keeps commands in call order while one of them waits to learn the cluster's version."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """What a `Node` or `Client` needs of a `Plugin` to send the calls of replicated objects."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from pkgutil import resolve_name
 from typing import Protocol, cast

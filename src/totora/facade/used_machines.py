@@ -1,7 +1,5 @@
 """Refuses to give the same state machine in memory to a second node, which would apply the whole log again."""
 
-from __future__ import annotations
-
 import gc
 import sys
 from typing import Final

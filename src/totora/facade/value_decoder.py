@@ -1,7 +1,5 @@
 """`ValueDecoder`: decodes the results of commands and queries."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, get_args, get_origin
 
@@ -38,7 +36,7 @@ class ValueDecoder:
         own_reader = getattr(get_origin(kind), "__totora_reader__", None)
         try:
             decode = (own_reader and own_reader(*get_args(kind))) or reader_of(kind)
-        except (TypeError, NotImplementedError):  # msgspec does not support the type, so decode plain data.
+        except TypeError, NotImplementedError:  # msgspec does not support the type, so decode plain data.
             return msgspec.msgpack.Decoder().decode
         return self._adapted(kind, refusing_extra_items(kind, decode))
 

@@ -1,7 +1,5 @@
 """`Backlog`: data of responses that waits for a client."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

@@ -4,8 +4,6 @@ Large requests and responses wait while memory is scarce. A client that makes ot
 reading, or it is disconnected. Beyond a higher limit, the connection that uses most memory ends.
 """
 
-from __future__ import annotations
-
 from collections import Counter, OrderedDict
 from collections.abc import Callable
 from operator import attrgetter

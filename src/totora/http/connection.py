@@ -1,7 +1,5 @@
 """`Connection`: connects a stream with HTTP/1.1 or HTTP/2, and requests with the handler."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from typing import Final, Protocol, assert_never

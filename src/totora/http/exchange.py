@@ -1,7 +1,5 @@
 """`Exchange`: one HTTP request and its response. Handlers see no difference between HTTP/1.1 and HTTP/2."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field

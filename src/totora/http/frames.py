@@ -1,7 +1,5 @@
 """Frames of HTTP/2 (RFC 9113, sections 4, 6 and 7)."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 from functools import lru_cache
 from struct import Struct

@@ -1,7 +1,5 @@
 """HTTP/1.1 connections of a server, without I/O, by the library h11."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from http import HTTPStatus
 from typing import Final, cast

@@ -1,7 +1,5 @@
 """HTTP/2 connections of a server, without I/O (RFC 9113). Section numbers refer to it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from struct import Struct
 from typing import Final, cast

@@ -1,7 +1,5 @@
 """Checks before a port is opened for HTTP. This module needs no other package."""
 
-from __future__ import annotations
-
 import ssl
 from importlib.util import find_spec
 

@@ -3,11 +3,9 @@
 Received data goes in; events and the data to send come out. It does no I/O.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import Final, TypeAlias, final
+from typing import Final, final
 
 import msgspec
 
@@ -60,7 +58,7 @@ class Drained(msgspec.Struct):
     exchange: Exchange
 
 
-Event: TypeAlias = Started | DataReceived | Ended | Cancelled | Drained
+Event = Started | DataReceived | Ended | Cancelled | Drained
 
 
 class HttpConnection(ABC):

@@ -1,7 +1,5 @@
 """Responses of HTTP/2, and their flow control (RFC 9113, section 5.2): data waits until the client is ready for it."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final

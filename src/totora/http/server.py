@@ -1,7 +1,5 @@
 """`HttpServer`: HTTP/1.1 and HTTP/2 on one port, with or without TLS."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging
@@ -169,7 +167,7 @@ class HttpServer:
             return
         try:
             accepted, _ = sock.accept()
-        except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+        except BlockingIOError, InterruptedError, ConnectionAbortedError:
             # No connection is waiting any more, for example because the client has disconnected.
             return
         except OSError as error:

@@ -3,8 +3,6 @@
 The TLS of asyncio keeps a buffer of 256 KiB for each connection. This one needs about 30 KiB.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Writes metrics as text for Prometheus, in two formats: OpenMetrics 1.0, and the older text format 0.0.4."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

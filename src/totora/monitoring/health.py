@@ -1,7 +1,5 @@
 """`Readiness`: whether a node has caught up with its cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, Final
 

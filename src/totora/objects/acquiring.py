@@ -1,11 +1,9 @@
 """`Acquisition`: gets a lock, a job or the like, and gives it back if its caller is gone by then."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Any, Final, Generic, ParamSpec, TypeVar, cast
+from typing import Any, Final, cast
 
 from ..errors import LeaseLost, NotAppended, NotYet, OutcomeUnknown, Unavailable
 from ..facade.cleanups import start_cleanup
@@ -19,10 +17,6 @@ from ..types import FAR_NS
 from .holding import OUTAGE_S, PAUSE_NS, End, Held, LeaseKeeper, alarm, pause
 from .interruptions import Handover
 from .requests import Request, _Method
-
-H = TypeVar("H")
-P = ParamSpec("P")
-A_co = TypeVar("A_co", bound=Awaitable[Any], covariant=True)
 
 UNDO_NS: Final = 250_000_000
 """How long a call that timed out or was cancelled waits for its lease to be given back, as the process may exit."""
@@ -44,10 +38,10 @@ class _OwnedOptions(Options, total=False):
     caller: Owner
 
 
-class _Taking(Request[P, A_co]):
+class _Taking[**P, A: Awaitable[Any]](Request[P, A]):
     """A request that takes a lease. Its coroutine may run in another task than the call, as with `asyncio.gather`."""
 
-    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> A_co:
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> A:
         return called_by(current_owner(), self)(*args, **kwargs)
 
     def wait(self, *args: P.args, **kwargs: P.kwargs) -> Any:
@@ -59,20 +53,20 @@ class _Taking(Request[P, A_co]):
             raise
 
 
-def called_by(caller: Owner, request: Request[P, A_co]) -> Request[P, A_co]:
+def called_by[**P, A: Awaitable[Any]](caller: Owner, request: Request[P, A]) -> Request[P, A]:
     """Return a copy of the request whose lease will belong to `caller`, a thread or task."""
     options = _OwnedOptions(**request._options, caller=caller)
-    return Request(cast("_Method[P, A_co]", request._method), request._owner, options)
+    return Request(cast("_Method[P, A]", request._method), request._owner, options)
 
 
-def takes_lease(method: _Method[P, A_co]) -> _Method[P, A_co]:
+def takes_lease[**P, A: Awaitable[Any]](method: _Method[P, A]) -> _Method[P, A]:
     """Mark a method that passes its options to an `Acquisition`, and returns the handle."""
     method.request_type = _Taking
     return method
 
 
 @dataclass(slots=True, kw_only=True)
-class Acquisition(Generic[H]):
+class Acquisition[H]:
     """The requests with which one call of `acquire`, `take` or the like gets its lease.
 
     The last argument of `request`, `claim` and `decline` is a timeout in seconds.
@@ -121,7 +115,7 @@ class Acquisition(Generic[H]):
                 if deadline_ns - clock.now_ns() <= PAUSE_NS:
                     raise NotYet(f"{self.what} that this release can read was not found in time") from None
                 continue
-            except (NotAppended, OutcomeUnknown, LeaseLost):
+            except NotAppended, OutcomeUnknown, LeaseLost:
                 if not self.retries or deadline_ns - clock.now_ns() <= PAUSE_NS:
                     raise
             await pause(clock)

@@ -1,7 +1,5 @@
 """`Barriers`: processes wait for each other."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ..classes.ready_made.barriers import Barriers as Machine

@@ -1,7 +1,5 @@
 """`Batteries`: the objects that `totora serve` provides."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,13 +1,11 @@
 """`Feed`: the one subscription of a node or client to the events of an object, which all its listeners share."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Sequence
 from functools import partial
 from itertools import islice
-from typing import Final, TypeAlias
+from typing import Final
 
 from ..classes.declaring.calling import attached_caller
 from ..classes.declaring.events import EVENTS, EventLog, EventReader
@@ -20,7 +18,7 @@ RECENT_MAX: Final = 4_096
 RECENT_BYTES_MAX: Final = 4 << 20
 """The maximum size of the latest events that a feed keeps for listeners that are a little slower than others."""
 
-Page: TypeAlias = tuple[int, tuple[bytes, ...]]
+Page = tuple[int, tuple[bytes, ...]]
 """The position of an event, and the encoded events from there on."""
 
 

@@ -6,8 +6,6 @@ A signal handler can raise an exception between any two steps of the main thread
 function. See docs/appendix/design/timers.md#leases-for-locks-elections-and-jobs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading
@@ -17,18 +15,13 @@ from contextlib import suppress
 from functools import lru_cache, partial, wraps
 from inspect import iscoroutinefunction
 from types import MethodType
-from typing import Any, Concatenate, Final, ParamSpec, Protocol, TypeVar, cast
+from typing import Any, Concatenate, Final, Protocol, cast
 
 from ..classes.caller.eager import error_of_start
 from ..classes.declaring.replicated import Replicated
 from ..raft.api.portal import Abandonable
 from ..state.methods.wrapper import Options
 from .requests import Request, _Method, wait_for, writes
-
-P = ParamSpec("P")
-R = TypeVar("R")
-F = TypeVar("F", bound=Callable[..., Any])
-A_co = TypeVar("A_co", bound=Awaitable[Any], covariant=True)
 
 
 class Interruptible(Protocol):
@@ -44,7 +37,7 @@ class Interruptible(Protocol):
         """Remember the error that the program is handling as it ends the lease. Any thread may call this."""
 
 
-def guarded(method: F) -> F:
+def guarded[F: Callable[..., Any]](method: F) -> F:
     """Decorate a method of an `Interruptible` so that any exception in it is passed to `_interrupted`.
 
     This is for methods such as `__enter__`, after whose failure the program would not release the lease.
@@ -67,10 +60,10 @@ def guarded(method: F) -> F:
     return cast(F, wraps(method)(run if iscoroutinefunction(method) else call))
 
 
-class _Ending(Request[P, A_co]):
+class _Ending[**P, A: Awaitable[Any]](Request[P, A]):
     """A request that ends a lease."""
 
-    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> A_co:
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> A:
         try:
             cast(Interruptible, self._owner)._note(sys.exception())
             started = super().__call__(*args, **kwargs)
@@ -94,7 +87,7 @@ class _Ending(Request[P, A_co]):
             cast(Interruptible, self._owner)._interrupted(error, may_repeat=True)
 
 
-def ends_lease(body: Callable[Concatenate[Any, Options, P], A_co]) -> _Method[P, A_co]:
+def ends_lease[**P, A: Awaitable[Any]](body: Callable[Concatenate[Any, Options, P], A]) -> _Method[P, A]:
     """Mark a method of an `Interruptible` that sends the command to end its lease.
 
     It behaves as with `@writes`, but the lease is also given back if the call is interrupted.
@@ -115,11 +108,11 @@ class Handover:
         self._replica: Final = replica
         self._outcome: asyncio.Future[Any] | None = None
 
-    def wait(self, name: str, ask: Callable[[], Awaitable[R]]) -> R:
+    def wait[R](self, name: str, ask: Callable[[], Awaitable[R]]) -> R:
         """Call `ask` on the event loop and wait for its result in this thread, keeping the outcome for `give_back`."""
         return wait_for(self._replica, name, partial(self._start, ask))
 
-    def _start(self, ask: Callable[[], Awaitable[R]]) -> asyncio.Future[R]:
+    def _start[R](self, ask: Callable[[], Awaitable[R]]) -> asyncio.Future[R]:
         outcome = self._outcome = asyncio.ensure_future(ask())
         return outcome
 
@@ -173,7 +166,7 @@ class _Exit:
         return counted
 
 
-def ends_block(method: F) -> F:
+def ends_block[F: Callable[..., Any]](method: F) -> F:
     """Decorate an `__exit__` or `__aexit__`, so that `entering_block` can track the statements that call it."""
     return cast(F, _Exit(method))
 

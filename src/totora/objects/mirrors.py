@@ -6,15 +6,13 @@ The question is a linearizable read, so its answer includes every write that was
 age counts from that moment. Silence confirms nothing, because a node that is cut off is silent too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import weakref
 from collections.abc import Awaitable, Callable, ItemsView, Iterator, Mapping, ValuesView
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ..classes.declaring.metadata import binding_of, object_name
 from ..classes.ready_made.dictionary import Dictionary, Item
@@ -41,8 +39,6 @@ from .holding import alarm
 from .requests import caller_of, waits
 from .values import Values
 
-V = TypeVar("V")
-
 CONFIRM_NS: Final = 1_000_000_000
 """How often an idle mirror confirms that it is up to date, and how often it retries during an outage."""
 
@@ -66,7 +62,7 @@ class _Copy:
     confirmed_ns: int = 0
 
 
-class Mirror(Mapping[str, V]):
+class Mirror[V](Mapping[str, V]):
     """A read-only mapping in memory that follows the keys of a `Dict` with a prefix. `Dict.mirror` creates it::
 
         fruit = prices.mirror("fruit/")

@@ -6,8 +6,6 @@ Each host names the period by its own clock, when it starts. cron uses the same 
 same time agree on the period however their clocks differ. They would not by the cluster's clock.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Awaitable, Callable

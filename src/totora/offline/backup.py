@@ -9,8 +9,6 @@ backup of the same name can remove files that a killed process left behind. The 
 `backup_format`.
 """
 
-from __future__ import annotations
-
 import errno
 import struct
 import zlib

@@ -1,7 +1,5 @@
 """`Line`: a line of the code that `check_upgrade` suggests."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Creates the data directory of a new cluster that begins with a given state, such as that of etcd or of a SQLite file."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator, Mapping
 from hashlib import blake2b

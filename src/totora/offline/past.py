@@ -1,7 +1,5 @@
 """`Past`: the saved states and the log in a backup or a data directory."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import contextmanager

@@ -1,10 +1,8 @@
 """`find_point`: turns an index or a time into a point of the history that a data directory or a backup has."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from pathlib import Path
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from ..errors import Compacted, InvalidRequest, OutOfRange
 from ..raft.client.diagnosis import format_point
@@ -13,7 +11,7 @@ from ..raft.core.skipping import skips_to
 from ..types import LogIndex
 from .past import open_past
 
-Wanted: TypeAlias = LogIndex | datetime
+Wanted = LogIndex | datetime
 """A point in the history of a cluster, as a user gives it: an index or a time.
 
 A time stands for the last entry before the first one with a later time.

@@ -9,8 +9,6 @@ snapshot do not contain the old ID, because a node that joins takes the ID from 
 cluster never reached (`raft.core.skipping`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace

@@ -10,8 +10,6 @@ It reads the format of traces, but uses neither the simulator nor a node. `totor
 - `server`: what the player knows about one server while it reads a trace.
 """
 
-from __future__ import annotations
-
 from .data import Failure, Note
 from .page import make_page
 

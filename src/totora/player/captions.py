@@ -3,12 +3,10 @@
 The templates use the numbers of nodes, terms and indexes. `cases.py` chooses the row for a step.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
-Kind: TypeAlias = Literal["routine", "change", "important", "fault"]
+Kind = Literal["routine", "change", "important", "fault"]
 """How important a step is. By default, the player hides routine steps."""
 
 

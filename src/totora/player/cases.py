@@ -1,9 +1,7 @@
 """Chooses the explanation of each record: the row of the table in `captions.py`, and the values for its templates."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from ..trace.records import Crashed, ServerState, Started, Step
 from ..trace.text import shorten
@@ -12,11 +10,11 @@ from .server import LogChange, Server, Span
 LABELS_MAX: Final = 3
 """The maximum number of entries that are described with their content."""
 
-Message: TypeAlias = Mapping[str, Any]
-Labels: TypeAlias = Mapping[tuple[int, int], str]
+Message = Mapping[str, Any]
+Labels = Mapping[tuple[int, int], str]
 """The content of entries as text, by index and term."""
 
-Case: TypeAlias = tuple[str, dict[str, Any]]
+Case = tuple[str, dict[str, Any]]
 """The explanation of a record: a key of `CAPTIONS`, and the values that its templates need beside the node's state."""
 
 

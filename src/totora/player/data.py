@@ -1,13 +1,11 @@
 """Reads a trace and makes the data of the page: events with their explanations, states, logs and messages."""
 
-from __future__ import annotations
-
 import math
 from collections import ChainMap, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ..text_input import json_text
 from ..trace.records import BatchRef, Crashed, Header, ServerState, Started, Step, load_record
@@ -15,8 +13,6 @@ from .captions import CAPTIONS
 from .cases import Labels, case_of
 from .messages import Arrow, Arrows, Network
 from .server import Server, Span
-
-T = TypeVar("T")
 
 COLUMNS: Final = ("kinds", "at", "short", "why", "rule", "state")
 """The names of the integers that describe an event in the data of the page.
@@ -50,7 +46,7 @@ class Note:
     text: str
 
 
-class _Table(dict[T, int]):
+class _Table[T](dict[T, int]):
     """Gives each value a number, so that the page contains it once."""
 
     def __missing__(self, value: T) -> int:

@@ -1,12 +1,10 @@
 """Follows the messages of a trace to their receivers: which are lost, late or received twice, and which links are cut."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from statistics import median
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 
@@ -35,7 +33,7 @@ The constants above stand for a lost, a late and a duplicated message. An ordina
 
 _SORTED: Final = msgspec.json.Encoder(order="sorted")
 
-_Key: TypeAlias = tuple[int, int, bytes]
+type _Key = tuple[int, int, bytes]
 
 
 @dataclass(slots=True)

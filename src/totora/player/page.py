@@ -1,7 +1,5 @@
 """`make_page`: writes the data of a run into the HTML page."""
 
-from __future__ import annotations
-
 import hashlib
 from base64 import b64encode
 from collections.abc import Iterable, Sequence

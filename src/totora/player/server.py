@@ -1,7 +1,5 @@
 """What the player knows about one server while it reads a trace."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 

@@ -4,16 +4,12 @@
 `require_finished` also checks what the call has returned.
 """
 
-from __future__ import annotations
-
 import inspect
 from functools import cache, cached_property, partial
 from types import AsyncGeneratorType, CoroutineType, FunctionType, GeneratorType, MethodType
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ..errors import ConfigurationError
-
-T = TypeVar("T")
 
 DEFERRED: Final[dict[type, str]] = {
     CoroutineType: "a coroutine",
@@ -96,7 +92,7 @@ def require_finished(name: str, result: object) -> None:
     raise ConfigurationError(f"{name} returned {what}, so its body has not run: {remedy}")
 
 
-def finished(name: str, result: T) -> T:
+def finished[T](name: str, result: T) -> T:
     """Return the result of a call, or raise ConfigurationError if it is a coroutine or generator."""
     require_finished(name, result)
     return result

@@ -12,20 +12,16 @@ methods the variables of their modules.
 A change to a class after its first use may go unnoticed, as in msgspec's decoders.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from functools import wraps
 from types import GenericAlias, UnionType
-from typing import Any, Final, TypeAlias, TypeVar, Union, get_args, get_origin
+from typing import Any, Final, Union, get_args, get_origin
 from weakref import ref
-
-R = TypeVar("R")
 
 RESULTS_MAX: Final = 2_048
 """The maximum number of cached results for one function with `@once_per_type`. Beyond it, they are all dropped."""
 
-_Parts: TypeAlias = tuple[ref[Any], ...]
+type _Parts = tuple[ref[Any], ...]
 """Weak references to the objects whose `id` is in a cache key. Once one is collected, a new object may get its `id`."""
 
 
@@ -44,7 +40,7 @@ class _Cache:
 _CACHE: Final = _Cache()
 
 
-def once_per_type(analyse: Callable[[Any], R]) -> Callable[[Any], R]:
+def once_per_type[R](analyse: Callable[[Any], R]) -> Callable[[Any], R]:
     """Decorate a function of one type annotation, so that its results are cached. Errors are not cached.
 
     A result must be immutable, because callers share it, and must not refer to a class of the user.

@@ -9,8 +9,6 @@ hash of msgspec's JSON schema. So a data directory keeps that hash permanently. 
 directory opens if all its data can be decoded.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -1,10 +1,8 @@
 """`Conflict`: a change of a program that its stored data does not allow, and the declarations that would allow it."""
 
-from __future__ import annotations
+from typing import Literal, NamedTuple
 
-from typing import Literal, NamedTuple, TypeAlias
-
-Place: TypeAlias = Literal["type", "command", "class", "migration", "objects"]
+Place = Literal["type", "command", "class", "migration", "objects"]
 """Where a declaration stands: in `@evolved`, `@command`, the header of a replicated class, `@migration`, or `objects=`."""
 
 

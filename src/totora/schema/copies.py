@@ -6,14 +6,12 @@ A copy has the same classes and the same encoding, and no constructor or validat
 that. `deepcopy` is several times slower, and also copies or fails at things that are not sent, such as locks and files.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable, Mapping, Sequence
 from copy import copy
 from enum import Enum
 from functools import partial
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 from msgspec import Struct
 
@@ -22,15 +20,12 @@ from .depth import TOO_DEEP
 from .models import is_model
 from .type_info import FROZEN_DICT, SetField, fields_of, set_field
 
-R = TypeVar("R")
-T = TypeVar("T")
-
 CONSTANT: Final[frozenset[type]] = frozenset((str, int, float, bool, bytes, type(None)))
 _are_constant: Final = CONSTANT.issuperset
 _BASES: Final = (OrderedDict, defaultdict, dict, list, tuple, set, frozenset)
 
 
-def with_copies(
+def with_copies[R](
     function: Callable[..., R], args: Sequence[Any], kwargs: Mapping[str, Any]
 ) -> Callable[[], R]:
     """Return a function that calls `function` with copies of these arguments, which are made now.
@@ -49,7 +44,7 @@ def _raise(error: Exception) -> NoReturn:
     raise error
 
 
-def copied(value: T) -> T:
+def copied[T](value: T) -> T:
     """Copy the containers and records in a value. Raises InvalidRequest if it is too deep or contains itself."""
     try:
         result: T = _copy(value)
@@ -58,14 +53,14 @@ def copied(value: T) -> T:
     return result
 
 
-def copied_if_mutable(value: T) -> T:
+def copied_if_mutable[T](value: T) -> T:
     """Copy a value only if a part of it can change, so that a constant stays the same object for a test with `is`.
 
     A value that is nested too deeply or contains itself is not copied either.
     """
     try:
         return copied(value) if _is_mutable(value) else value
-    except (InvalidRequest, RecursionError):
+    except InvalidRequest, RecursionError:
         return value
 
 

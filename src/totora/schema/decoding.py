@@ -1,13 +1,11 @@
 """Decoders for the types of the user. They create pydantic models as `pickle` does, without validation."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Container
 from contextlib import suppress
 from functools import lru_cache
 from types import GenericAlias
-from typing import Any, Final, TypeAlias, TypedDict, cast, get_args, get_origin
+from typing import Any, Final, TypedDict, cast, get_args, get_origin
 
 import msgspec
 from msgspec import inspect as mi
@@ -19,8 +17,8 @@ from .model_validation import check_model, completed_model
 from .models import STATE_KEYS, UNSET_KEY, encode, field_values, first_names, is_model, model_hints, restored
 from .type_info import field_types, model_problem
 
-_Hook: TypeAlias = Callable[[Any, Any], Any]
-_Build: TypeAlias = Callable[[Any], Any]
+type _Hook = Callable[[Any, Any], Any]
+type _Build = Callable[[Any], Any]
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _CLASSES_KEY: Final = "__classes__"
@@ -53,7 +51,7 @@ def reader_of(hint: Any) -> Callable[[Any], Any]:
             if origin is dict:
                 return {key: build(each) for key, each in find(data).items()}
             return build(find(data)) if model is hint else [build(each) for each in find(data)]
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             # The ordinary decoder below raises the error again with its usual text, which replicas may compare.
             pass
         return decode(data)

@@ -1,7 +1,5 @@
 """The defaults of fields, in the form in which schemas store and compare them."""
 
-from __future__ import annotations
-
 from types import FunctionType
 from typing import Any, Final
 
@@ -36,7 +34,7 @@ def encode_default(value: object) -> bytes:
     """Encode a value in the same way in each process. Returns COMPUTED if that is not possible."""
     try:
         return msgspec.msgpack.encode(value, enc_hook=model_data, order="deterministic")
-    except (TypeError, ValueError, OverflowError, RecursionError):
+    except TypeError, ValueError, OverflowError, RecursionError:
         return COMPUTED
 
 
@@ -66,7 +64,7 @@ def are_equal(one: bytes | None, other: bytes | None) -> bool:
         return one == other
     try:
         return bool(msgspec.msgpack.decode(one) == msgspec.msgpack.decode(other))
-    except (TypeError, ValueError):  # Records that are keys cannot be decoded without their type.
+    except TypeError, ValueError:  # Records that are keys cannot be decoded without their type.
         return False
 
 

@@ -5,8 +5,6 @@ value close to it may be accepted once and be unreadable later. The depth is the
 innermost item of the MessagePack encoding: 0 for `1`, 1 for `[]` and `[1]`, 2 for `{"a": [1]}`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec
@@ -97,7 +95,7 @@ def _items_of(container: bytes) -> list[msgspec.Raw] | None:
             count, start = _header(container, 0)
             container = b"\xdd" + count.to_bytes(4) + container[start:]
         return _SPLIT(container)
-    except (msgspec.DecodeError, OverflowError, RecursionError):
+    except msgspec.DecodeError, OverflowError, RecursionError:
         return None
 
 

@@ -1,17 +1,13 @@
 """`evolved`: declares how a record or an enum has changed between the versions of a program."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
 from ..errors import ConfigurationError
 from ..version_numbers import PROGRAM_VERSION_MAX
 from .analyses import forget_analyses
-
-C = TypeVar("C")
 
 _ATTRIBUTE: Final = "__totora_evolution__"
 _NOTHING: Final[Mapping[str, Any]] = {}
@@ -26,7 +22,7 @@ class Evolution(msgspec.Struct, frozen=True):
     since: int = 1
 
 
-def evolved(
+def evolved[C](
     *,
     added: Mapping[str, int] = _NOTHING,
     renamed: Mapping[str, str] = _NOTHING,

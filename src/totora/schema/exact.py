@@ -4,8 +4,6 @@ The test is a shortcut and never refuses a value. Whatever it does not recognize
 add up the size of a value, because a second walk would cost as much as the first.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection
 from contextlib import suppress
@@ -15,7 +13,7 @@ from functools import lru_cache, partial
 from inspect import getattr_static
 from operator import length_hint
 from types import FunctionType, GenericAlias, MemberDescriptorType, NoneType
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from uuid import UUID
 
 import msgspec
@@ -27,19 +25,19 @@ from .type_info import EnumValueType, ModelType, class_constants, class_of, type
 LEVELS_MAX: Final = 12
 """The deepest nesting that `exact_test` recognizes. A recognized value therefore needs no check of its depth."""
 
-Test: TypeAlias = Callable[[Any], int]
+type Test = Callable[[Any], int]
 """A function that returns the estimated size of an encoded value, or 0 or False if it does not recognize the value.
 
 The size is in bytes, and True counts as 1.
 """
 
-_Classes: TypeAlias = dict[type, Test | None]
+type _Classes = dict[type, Test | None]
 """The exact classes that are accepted at one position in a type, each with a further test or None.
 
 Any other class raises KeyError, which ends the whole test.
 """
 
-_Measured: TypeAlias = frozenset[type]
+type _Measured = frozenset[type]
 """The classes, such as `str`, whose values add their `len` to the estimate of an encoded size."""
 
 _FEW_PAIRS: Final = 6
@@ -106,14 +104,14 @@ def exact_test(hint: Any, *, needs_size: bool = False) -> Test:
     """
     try:
         classes = _classes({}, _TEXTS if needs_size else frozenset(), 0, type_info(hint))
-    except (TypeError, ValueError, NameError, NotImplementedError, RecursionError):
+    except TypeError, ValueError, NameError, NotImplementedError, RecursionError:
         return never
 
     def exact_size(value: Any) -> int:
         try:
             test = classes[type(value)]
             return 1 + length_hint(value) if test is None else test(value)
-        except (KeyError, AttributeError, TypeError, RecursionError):
+        except KeyError, AttributeError, TypeError, RecursionError:
             return 0
 
     return exact_size if classes else never

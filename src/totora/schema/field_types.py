@@ -1,7 +1,5 @@
 """Translates the annotation of a field of a pydantic model to one that msgspec supports."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from datetime import date, datetime

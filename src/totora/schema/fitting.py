@@ -1,7 +1,5 @@
 """`Fitting`: converts a stored value so that a program with another type reads the same value, if possible."""
 
-from __future__ import annotations
-
 from collections.abc import Container
 from contextlib import suppress
 from datetime import date, datetime, time, timedelta

@@ -1,7 +1,5 @@
 """Treats the subclasses with which freezegun replaces `datetime` and `date` in all modules as the real classes."""
 
-from __future__ import annotations
-
 import datetime as dt
 import sys
 from types import SimpleNamespace

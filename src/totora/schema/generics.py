@@ -4,8 +4,6 @@ class Stack(Replicated, Generic[T]): ...        # `push(self, item: T)`
 class Animals(Stack[Animal]): ...               # here T is Animal
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Any, Final, Generic, TypeVar, get_args, get_origin
 

@@ -5,12 +5,10 @@ Spellings and the order of sets and dictionaries do not matter. A field that is 
 number.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator
 from contextlib import suppress
 from decimal import Decimal
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from msgspec import inspect as mi
 from msgspec.msgpack import Ext
@@ -18,7 +16,7 @@ from msgspec.msgpack import Ext
 from .json_places import Invalid, Place, Record, within
 from .json_scalars import dump
 
-_Fields: TypeAlias = frozenset[tuple[Record, str]]
+type _Fields = frozenset[tuple[Record, str]]
 
 _NO_FIELDS: Final[_Fields] = frozenset()
 _SEARCHES_MAX: Final = 32

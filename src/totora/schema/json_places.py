@@ -1,7 +1,5 @@
 """`Place`: a position in a type, which writes its values as JSON data, and reshapes such data for MessagePack."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import date, time, timedelta
@@ -9,7 +7,7 @@ from decimal import Decimal
 from difflib import get_close_matches
 from enum import Enum, auto
 from functools import cached_property, partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from uuid import UUID
 
 import msgspec
@@ -36,7 +34,7 @@ from .json_scalars import (
 from .models import UNSET_KEY, first_names
 from .type_info import ModelType, RecordInfo, TextType, class_of, fields_of
 
-_Convert: TypeAlias = Callable[[Any], Any]
+_Convert = Callable[[Any], Any]
 
 _PACK: Final = msgspec.msgpack.Encoder().encode
 SORTED: Final = msgspec.json.Encoder(order="sorted").encode

@@ -8,8 +8,6 @@
 {"$int": "0x1f00"}                      an integer with more digits than Python converts; it is only written
 """
 
-from __future__ import annotations
-
 import json
 import math
 import sys

@@ -8,12 +8,10 @@ what it means in the log. Decoding may run code of the user, and joins equal key
 and must mean what was given, see `json_comparison`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cached_property, partial
 from hashlib import blake2b
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 from msgspec import UNSET
@@ -25,7 +23,7 @@ from .json_comparison import require_same
 from .json_places import SORTED, UNTYPED, Invalid, Places, Purpose, members_of
 from .type_info import ModelType, RecordInfo, class_of, type_info, walk
 
-_Convert: TypeAlias = Callable[[Any], Any]
+_Convert = Callable[[Any], Any]
 
 _PACK: Final = msgspec.msgpack.Encoder().encode
 
@@ -132,7 +130,7 @@ def _checked(convert: _Convert, data: Any) -> Any:
         raise ValueError(f"{error.why} - at `${error.path}`" if error.path else error.why) from None
     except RecursionError:
         raise ValueError("it is nested too deeply") from None
-    except (MemoryError, ValueError):
+    except MemoryError, ValueError:
         raise
     except Exception as error:
         # Decoding runs the user's `__post_init__`, which may raise any error.

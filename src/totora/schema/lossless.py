@@ -4,8 +4,6 @@ msgspec encodes all fields of an instance of a subclass, but decodes it as the c
 times to UTC. Each type is examined once. Values are checked only if their type can lose data, and most types cannot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from types import UnionType
 from typing import Any, Final, Union, cast, get_args, get_origin

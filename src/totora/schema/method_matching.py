@@ -5,8 +5,6 @@ results were sent as they are, and what has worked that way must keep working. A
 may be with transactional classes, so a default in a result does less harm than a refusal.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from itertools import cycle, islice
 from typing import Final

@@ -13,8 +13,6 @@ Release 0.6.0 drops the names of migrations, and no checksum covers them, so the
 migrations are only counted, and the next leader or start records its own as those that have run.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Unions that contain pydantic models. A `Literal` field distinguishes the models, like the tag of a struct."""
 
-from __future__ import annotations
-
 import sys
 from types import NoneType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin

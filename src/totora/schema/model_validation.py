@@ -3,21 +3,19 @@
 The data is the stored form of the model, with the names of its fields. A validator never replaces a given value.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import lru_cache, partial
 from itertools import product
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from ..class_names import encoded_as
 from .copies import copied
 from .field_types import as_text
 from .models import encode, is_model, pydantic_version, restored
 
-_Path: TypeAlias = tuple[str | int, ...]
+type _Path = tuple[str | int, ...]
 """The keys that lead to the value of a field in the input of a model."""
 
 _STORED_FORM: Final = "but validators get each value as it is stored: let the field accept that too, or make the call from Python"

@@ -4,8 +4,6 @@ A model is encoded like a dataclass, with one more key for the fields that are n
 Aliases, serializers and constraints belong to its JSON form and its validation, so they play no part.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from functools import lru_cache
@@ -53,7 +51,7 @@ def _can_restore() -> bool:
     try:
         value = restored(sample, {"given": 1, "unset": 0}, {"given"})
         return bool(value == sample(given=1) and value.model_fields_set == {"given"})
-    except (AttributeError, KeyError, TypeError, ValueError):
+    except AttributeError, KeyError, TypeError, ValueError:
         return False
 
 

@@ -5,8 +5,6 @@ overflows. And it ignores the default of a type parameter, as in `class Box[T = 
 A class with `*Ts` fails an assertion.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from types import NoneType, UnionType
 from typing import Annotated, Any, Final, Literal, TypeVarTuple, Union, get_args, get_origin

@@ -1,7 +1,5 @@
 """Pairs the fields of a record type with those of its former version, and so finds the new fields."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import zip_longest
 from typing import NamedTuple

@@ -3,16 +3,10 @@
 The guess only chooses the declaration that a message suggests. No stored value is ever read under a guessed name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
-from typing import TypeVar
-
-Gone = TypeVar("Gone")
-New = TypeVar("New")
 
 
-def probable_renames(
+def probable_renames[Gone, New](
     gone: Sequence[Gone], new: Iterable[New], *tests: Callable[[Gone, New], bool]
 ) -> dict[Gone, New]:
     """Pair removed fields or attributes with the new ones that they probably became. Each is in at most one pair.

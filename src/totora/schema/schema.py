@@ -5,19 +5,17 @@ It does not depend on the versions of Python and msgspec: `tests/schema/test_sch
 supported versions reproduce.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
 from .defaults import COMPUTED
 
-Kind: TypeAlias = "str | int | Compound"
+type Kind = str | int | Compound
 """A type without parameters ("int"), the index of a record in `Schema.records`, or any other type as a `Compound`."""
 
 

@@ -1,7 +1,5 @@
 """Creates the schema of a type annotation, and checks the declarations of its classes."""
 
-from __future__ import annotations
-
 import enum
 import re
 from collections.abc import Iterable, Sequence

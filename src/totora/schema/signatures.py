@@ -5,18 +5,9 @@ imported only under `TYPE_CHECKING`. `inspect.signature` and `__annotations__` t
 functions and classes only through this module. `hints.resolved` is for annotations whose types are needed.
 """
 
-from __future__ import annotations
-
 import inspect
-import sys
+from annotationlib import Format
+from functools import partial
 
-if sys.version_info >= (3, 14):
-    from functools import partial
-
-    from annotationlib import Format
-
-    function_signature = partial(inspect.signature, annotation_format=Format.FORWARDREF)
-    own_annotations = partial(inspect.get_annotations, format=Format.FORWARDREF)
-else:
-    function_signature = inspect.signature
-    own_annotations = inspect.get_annotations
+function_signature = partial(inspect.signature, annotation_format=Format.FORWARDREF)
+own_annotations = partial(inspect.get_annotations, format=Format.FORWARDREF)

@@ -4,8 +4,6 @@ The encoder of msgspec has no limit, and a small list may refer to one large tex
 `encode_small` gives it a limit, and so needs no walk over the value in Python.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from enum import Enum
 from typing import Any, Final

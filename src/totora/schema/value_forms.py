@@ -7,12 +7,10 @@ that confuses the two would read wrong values without an error. A connection is 
 no value in common.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterator, Mapping
 from enum import IntFlag
-from typing import Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, Final
 
 import msgspec
 
@@ -132,7 +130,7 @@ _ENTRY_BYTES: Final = 6
 
 FORMS_BYTES_MAX: Final = OBJECTS_MAX * _ENTRY_BYTES
 
-Forms: TypeAlias = Annotated[bytes, msgspec.Meta(max_length=FORMS_BYTES_MAX)]
+type Forms = Annotated[bytes, msgspec.Meta(max_length=FORMS_BYTES_MAX)]
 """For each object, the checksum of its name (4 bytes) and the form of its values (2 bytes)."""
 
 

@@ -7,8 +7,6 @@ timestamp has. So each usual decoder fails at one, also where any type is allowe
 its place.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from itertools import chain

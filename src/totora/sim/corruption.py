@@ -1,7 +1,5 @@
 """`Corruption`: overwrites synced data of a node, and can restore it."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """`Overview`: describes a simulated cluster as text, with its nodes, its network and the last events."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final

@@ -4,8 +4,6 @@ A fault that ends also ends the wait of everything that is stuck because of it. 
 unable to serve until all others have advanced.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Sequence

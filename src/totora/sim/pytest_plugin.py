@@ -3,8 +3,6 @@
 pytest imports this module in every environment in which totora is installed. So the plugin imports only public names of pytest.
 """
 
-from __future__ import annotations
-
 import inspect
 
 import pluggy

@@ -1,7 +1,5 @@
 """`SmallThresholds`: settings whose internal size limits are so small that short runs cross them."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 from functools import lru_cache

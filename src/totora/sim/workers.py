@@ -5,8 +5,6 @@ process has one task at a time. Processes are spawned. They end with their paren
 the terminal.
 """
 
-from __future__ import annotations
-
 import contextlib
 import multiprocessing
 import os
@@ -17,17 +15,15 @@ from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from multiprocessing.connection import Pipe, wait
 from multiprocessing.process import BaseProcess
-from typing import Any, Final, ParamSpec, TypeAlias, TypeVar
+from typing import Any, Final
 
 from ..raft.system.processes import sigint_blocked
 
 __all__ = ["WorkerDied", "Workers"]
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
 _Task = tuple["Future[Any]", Callable[..., Any], tuple[Any, ...], dict[str, Any]]
-_End: TypeAlias = Any
+_End = Any
 """An end of the pipe to a worker process. It is `Any` because its class is different on Windows."""
 
 _SPAWN: Final = multiprocessing.get_context("spawn")
@@ -50,7 +46,7 @@ class Workers(Executor):
         self._slots = [_Slot(self._tasks, f"worker-{number}") for number in range(1, count + 1)]
         self._started = 0
 
-    def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+    def submit[**P, T](self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         with self._lock:
             if self._closed:
                 raise RuntimeError("the workers are shut down")
@@ -148,7 +144,7 @@ class _Slot:
             if connection in wait([connection, process.sentinel]) or connection.poll():
                 outcome: tuple[bool, Any] = connection.recv()
                 return outcome
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             pass
         self._end()
         raise WorkerDied(_describe_exit(process.exitcode))
@@ -193,7 +189,7 @@ def _work(connection: _End) -> None:
         try:
             try:
                 fn, args, kwargs = connection.recv()
-            except (EOFError, ConnectionError):
+            except EOFError, ConnectionError:
                 return  # Only here do these errors mean a closed pipe. The task may raise them too.
             outcome = True, fn(*args, **kwargs)
         except Exception as error:

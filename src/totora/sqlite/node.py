@@ -7,8 +7,6 @@
 Some parts call each other. The one that is created first then gets a function that looks the other up later.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial

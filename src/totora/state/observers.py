@@ -6,8 +6,6 @@ Registering too often costs a few calls, and changes nothing else. Registering t
 checks that every part with work is registered (`sim.checks.waiting`).
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator
 

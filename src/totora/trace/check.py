@@ -1,7 +1,5 @@
 """`check_trace`: checks a trace of any Raft implementation against the specification."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 

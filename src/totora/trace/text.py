@@ -1,7 +1,5 @@
 """Describes the records of a trace as text, one line for each."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 

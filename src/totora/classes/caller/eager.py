@@ -1,17 +1,13 @@
 """`eager`: runs a coroutine up to its first suspension, like the eager tasks of Python 3.12."""
 
-from __future__ import annotations
-
 from collections.abc import Coroutine
 from types import CoroutineType
-from typing import Any, Self, TypeVar, cast
+from typing import Any, Self, cast
 
 from ...raft.api.pending import CallCoroutine
 
-R = TypeVar("R")
 
-
-def eager(coroutine: Coroutine[Any, Any, R]) -> Coroutine[Any, Any, R]:
+def eager[R](coroutine: Coroutine[Any, Any, R]) -> Coroutine[Any, Any, R]:
     """Start a coroutine now. Returns a coroutine for the rest, which also raises the errors of the start.
 
     Another task may await the rest, so the start must not depend on the current task.

@@ -1,7 +1,5 @@
 """Connects replicated objects to a `Node` or `Client`. `facade.plugin` describes the methods."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Connects replicated objects to a `Service`. `facade.service.plugin` describes the methods."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable
 from typing import Final

@@ -1,7 +1,5 @@
 """Makes each way to read or assign an attribute of a transactional object use its row: `Column` and `InstanceDict`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, MutableMapping
 from typing import Any, Final, Self
 

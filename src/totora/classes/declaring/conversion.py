@@ -8,8 +8,6 @@ class when the entry was appended. The batch records that (`Batch.versions_ahead
 replay says nothing about it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import count
 from operator import itemgetter

@@ -3,8 +3,6 @@
 It is not a part of the state, and no effect of an entry depends on it.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 CHAINS_MAX: Final = 1_024

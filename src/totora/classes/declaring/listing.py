@@ -1,7 +1,5 @@
 """The items of `objects=[...]`, and their check before a node or client takes them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import is_dataclass
 from typing import Final, Protocol, cast, runtime_checkable

@@ -3,8 +3,6 @@
 It is in one attribute, so that users can choose all other names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass
 from itertools import count

@@ -3,9 +3,7 @@
 A module has one object with that name, but a process may run several nodes, or a unit test beside a service.
 """
 
-from __future__ import annotations
-
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from ...errors import ConfigurationError
 from ...rules import Rule
@@ -14,10 +12,8 @@ from ..transactions.running import running_here
 from ..transactions.transaction import Transaction, current
 from .metadata import Metadata
 
-T = TypeVar("T")
 
-
-def object_here(replica: T) -> T:
+def object_here[T](replica: T) -> T:
     """Return the object that the current transaction uses in place of this one, which may be the same.
 
     On a node, that is the node's object with the same name and class. In a unit test, an object of a service is
@@ -44,7 +40,7 @@ def object_here(replica: T) -> T:
     return cast(T, copies[metadata.name])
 
 
-def _in_group(group: Group | None, replica: T) -> T:
+def _in_group[T](group: Group | None, replica: T) -> T:
     metadata: Metadata = cast(Any, replica).__totora__
     if group is None or metadata.group is group or metadata.is_scratch:
         return replica
@@ -52,7 +48,7 @@ def _in_group(group: Group | None, replica: T) -> T:
     return here if isinstance(here, type(replica)) else replica
 
 
-def object_to_change(replica: T, what: str) -> T:
+def object_to_change[T](replica: T, what: str) -> T:
     """Return the object that the current transaction changes in place of this one (`object_here`).
 
     Raises ConfigurationError if the node does not have the object, because the change would be lost.

@@ -3,8 +3,6 @@
 A class has the check only while one of its objects is guarded, so it costs nothing on a node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 from weakref import WeakKeyDictionary

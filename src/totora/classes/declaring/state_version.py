@@ -3,8 +3,6 @@
 Queries can read it in any thread, while commands continue.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -9,8 +9,6 @@ If the timer itself lacks the field, no release can run it, so it becomes a fail
 timer, each node transfers its leadership at most once while its successor runs.
 """
 
-from __future__ import annotations
-
 from functools import cache, lru_cache
 from typing import Final
 

@@ -4,8 +4,6 @@ It assumes that the log has a catalog, which lists the objects and types of the 
 differs until then.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Final

@@ -4,8 +4,6 @@ The kind depends on whether the log has a catalog, which lists the objects, comm
 A `LeaderState` keeps the kind that it has chosen.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 Every node does this, and it runs no command of the user.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable
 from typing import Any, Final, cast, get_args

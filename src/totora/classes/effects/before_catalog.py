@@ -6,8 +6,6 @@ The log lacks one at feature level 7, and at later levels until the leader has c
 then hold the state, so a node cannot keep what its release lacks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 

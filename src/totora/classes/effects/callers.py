@@ -7,8 +7,6 @@ The effects of a call with an idempotency key name the leader's type of the resu
 converts the result itself.
 """
 
-from __future__ import annotations
-
 from ...class_names import encoded_as
 from ...errors import InvalidRequest, VersionTooNew
 from ...schema.interface import CallMatch

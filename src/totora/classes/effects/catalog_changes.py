@@ -8,8 +8,6 @@ Only then can the catalog also end, for `execute_on="all"`. A release that would
 ends a catalog is refused until the previous release has applied that entry.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Container, Iterator
 from typing import Final, NamedTuple, assert_never

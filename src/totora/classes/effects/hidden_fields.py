@@ -24,8 +24,6 @@ never refused, because the remaining row would make each later call fail too.
 A timer with a record that stays in its row is refused, unless the field is being removed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
 from functools import cached_property
 from itertools import takewhile
@@ -442,7 +440,7 @@ def _moved(source: Part, target: Part, name: str, place: str) -> bytes:
     try:
         kinds = source.lacked[name].kind, target.lacked[name].kind
         return Fitting(source.parts.stored, target.parts.stored).convert(*kinds, source.used[name])
-    except (KeyError, Unfit):
+    except KeyError, Unfit:
         raise _refusal(source, name, place) from None
 
 

@@ -8,10 +8,8 @@ The leader's next command therefore waits for that outcome. An entry takes no id
 values already protect a repetition.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -43,7 +41,6 @@ from .put_values import lacked_fields
 
 _DECODE_WRITE: Final = msgspec.msgpack.Decoder(tuple[int, list[Name], list[RecordChange], bool]).decode
 
-_Record = TypeVar("_Record", bound=RecordChange)
 
 _DEPLOYING: Final = "the members may have different fields: import when all run the same release"
 
@@ -101,17 +98,17 @@ def record_import(
     return conflicts
 
 
-def _divided(
-    state: LeaderState, version: int, names: Sequence[Name], changes: Sequence[_Record]
-) -> tuple[list[tuple[int, _Record]], list[tuple[int, _Record]]]:
+def _divided[Record: RecordChange](
+    state: LeaderState, version: int, names: Sequence[Name], changes: Sequence[Record]
+) -> tuple[list[tuple[int, Record]], list[tuple[int, Record]]]:
     """Split an import into rows and records of ready-made objects, each with its position in the entry.
 
     Raises InvalidRequest if the entry is invalid, and EntryTooLarge if a record of a ready-made object is too large.
     """
     program = state.program
     program.records.require_valid(version, changes)
-    rows: list[tuple[int, _Record]] = []
-    others: list[tuple[int, _Record]] = []
+    rows: list[tuple[int, Record]] = []
+    others: list[tuple[int, Record]] = []
     for position, change in enumerate(changes):
         replica = program.objects.get(names[change.source][0])
         is_row = replica is not None and replica.__totora_transactional__
@@ -173,18 +170,18 @@ def _is_deletion(change: RecordChange) -> bool:
     return isinstance(change, ReturnedRecord) and change.is_deleted
 
 
-def _fitted_values(
+def _fitted_values[Record: RecordChange](
     state: LeaderState,
     version: int,
     names: Sequence[Name],
-    changes: list[tuple[int, _Record]],
+    changes: list[tuple[int, Record]],
     is_forced: bool,
-) -> dict[int, _Record]:
+) -> dict[int, Record]:
     """Convert the imported records of each `Dict` and `Set` whose type in the log differs from that of this release.
 
     Returns the converted records by their position in the entry.
     """
-    program, fitted = state.program, dict[int, _Record]()
+    program, fitted = state.program, dict[int, Record]()
     for index, source in (
         program.records.sources_for(names, changes).items() if program.database.catalog else ()
     ):

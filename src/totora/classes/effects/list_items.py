@@ -8,8 +8,6 @@ Only positions decide whether a list keeps its latest items, because a new item 
 one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from ..values.parts import Part

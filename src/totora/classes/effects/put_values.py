@@ -1,7 +1,5 @@
 """`PutFitting`: converts a value that a caller has encoded for a `Dict`, `Set` or `Queue` to its type in the log."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 Afterwards all replicas have the same bytes, even for rows that no command has changed (`equal_rows`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -1,8 +1,6 @@
 """`TimerPauses`: timers that keep hitting the time limit run ever less often, because each run blocks all commands."""
 
-from __future__ import annotations
-
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from ..declaring.timers import REPEATING_IDS
 
@@ -15,7 +13,7 @@ The longest pause is 64 time limits, which is 53 minutes by default.
 RECORDS_MAX: Final = 1_024
 """The maximum number of timers and commands whose interruptions are remembered. The oldest is forgotten first."""
 
-Key: TypeAlias = int | str
+Key = int | str
 """The ID of a repeating timer, or the name of a command for all its timers."""
 
 

@@ -1,7 +1,5 @@
 """Lets time pass at once on the only node of a test: `Service.advance`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial

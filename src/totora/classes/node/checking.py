@@ -1,7 +1,5 @@
 """The `CheckingSide` of replicated objects, for the simulator and for `totora run --dev`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Final

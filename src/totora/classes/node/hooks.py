@@ -1,7 +1,5 @@
 """Refuses methods of replicated objects whose body would not run when a node calls them, such as `async def`."""
 
-from __future__ import annotations
-
 import warnings
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The `NodeSide` of replicated objects."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...config import Settings

@@ -3,8 +3,6 @@
 The level is written only when it matters. Until then, every node can return to its former release.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from ...raft.core.versions import is_held, must_prepare

@@ -1,18 +1,14 @@
 """Lets totora's own servers look at all objects of a running node at one position of its log."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from ...facade.node import Node
 from ..objects import Objects
 
-T = TypeVar("T")
 
-
-async def between_commands(node: Node[Any, Any, Any, Any], read: Callable[[Objects], T]) -> T:
+async def between_commands[T](node: Node[Any, Any, Any, Any], read: Callable[[Objects], T]) -> T:
     """Call `read` when no command and no restore is unfinished, and return its result.
 
     It must be quick and change nothing.

@@ -6,13 +6,11 @@ Plain classes and ready-made objects are read completely. So is the whole state 
 a transaction that every node executes.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import groupby
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from ...raft.storage.snapshot_format import UnreadPart
 from ...state.apply.parts import PIECE_BYTES, is_continued, parts_of
@@ -24,10 +22,10 @@ from ..store.changes import Name
 from ..store.parts import head_of
 from ..store.pieces import first_key
 
-KeyIn: TypeAlias = Callable[[str, RowAttribute], Any]
+type KeyIn = Callable[[str, RowAttribute], Any]
 """Gives the wanted key for a table of the object with this name, or None if no row of it is wanted."""
 
-_Part: TypeAlias = list[UnreadPart]
+_Part = list[UnreadPart]
 """The chunks in a snapshot file that together hold one part of the state."""
 
 

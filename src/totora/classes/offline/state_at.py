@@ -1,7 +1,5 @@
 """`state_at`: the state of your objects as it was after any entry of the log, for debugging."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -126,7 +124,7 @@ def _executes_with(selection: Selection, past: Past, whole: Objects, begin: LogI
     parts = (selection.parts.pop() for _ in range(len(selection.parts)))
     try:
         _execute(past, whole, (piece.data for piece in pieces_of(parts)), begin, last)
-    except (Exception, _RowsMissing):
+    except Exception, _RowsMissing:
         if not stores:
             raise
         return False

@@ -4,15 +4,13 @@ Decoding follows the annotations. It makes two objects of one that is reachable 
 `float`, and a list of the tuple in an `Any`. `scan` finds these values, and `correct` puts them right.
 """
 
-from __future__ import annotations
-
 from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from uuid import UUID
 
 import msgspec
@@ -62,8 +60,8 @@ class Link(msgspec.Struct, tag=2, array_like=True, gc=False):
     target: Path
 
 
-Correction: TypeAlias = Shared | Converted | Link
-_Unfilled: TypeAlias = Mapping[int, tuple[set[Any], Members]]
+Correction = Shared | Converted | Link
+type _Unfilled = Mapping[int, tuple[set[Any], Members]]
 
 
 def _by_name(*kinds: type) -> dict[str, type]:

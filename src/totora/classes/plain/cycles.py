@@ -2,8 +2,6 @@
 contains a spanning tree, and a `Link` for each other reference.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Generator, Iterator, Sequence
 from copy import copy

@@ -1,7 +1,5 @@
 """`PlainValues`: finds what encoding would lose of live values, such as shared objects, cycles and subclasses."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Generator, Iterator
 from typing import Any

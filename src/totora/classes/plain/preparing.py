@@ -12,8 +12,6 @@ Predicting the changes was rejected. Patterns in the bytecode miss aliases and o
 side effects.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Collection, Mapping, Set
 from itertools import pairwise

@@ -10,10 +10,8 @@ Replicas compare jobs by their bytes. So a job, an event or a timer is encoded f
 each set are then sorted by their bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Any, ClassVar, Final, TypeVar
+from typing import Any, ClassVar, Final
 
 from ...errors import InvalidRequest, LocalFailure
 from ...rules import Rule
@@ -27,8 +25,6 @@ from ..transactions.local import LocalTransaction
 from ..transactions.running import running_here
 from ..values.written.before_rules_7 import checks_of
 from ..values.written.check import Checks
-
-R = TypeVar("R")
 
 
 def transaction_of_call(replica: Replicated, writes: bool, rules: int) -> EveryNodeTransaction:
@@ -93,7 +89,7 @@ class _PlainCommand(EveryNodeTransaction):
     def keeps_to_version(self) -> bool:
         return False
 
-    def run(self, function: Callable[..., R], values: tuple[Any, ...] = ()) -> R:
+    def run[R](self, function: Callable[..., R], values: tuple[Any, ...] = ()) -> R:
         try:
             result = self.execute(function, values)
         except BaseException:
@@ -105,7 +101,7 @@ class _PlainCommand(EveryNodeTransaction):
     def refused(self, error: Exception) -> None:
         self._refusal = error
 
-    def call(self, name: str, replica: Replicated, function: Callable[[], R]) -> R:
+    def call[R](self, name: str, replica: Replicated, function: Callable[[], R]) -> R:
         """Execute a nested command that was called with `.direct`.
 
         If its object is not being converted, it succeeds or fails by itself, and sees the changes so far.
@@ -126,7 +122,7 @@ class _PlainCommand(EveryNodeTransaction):
             for draft in self.drafts.values():
                 draft.resume()
 
-    def ask(self, name: str, function: Callable[[], R]) -> R:
+    def ask[R](self, name: str, function: Callable[[], R]) -> R:
         return function()
 
     def _store(self, *, has_failed: bool) -> None:

@@ -4,8 +4,6 @@ It changes collections and records in place, because attributes without an annot
 the same field of many records at once, so that the loops run in C.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from copy import copy
 from itertools import chain, repeat

@@ -9,8 +9,6 @@ data that commands refer to with its first value. Other code may have changed it
 prevents checkpoints, but the log is still compacted.
 """
 
-from __future__ import annotations
-
 import dis
 import enum
 import sys
@@ -22,7 +20,7 @@ from inspect import getattr_static, unwrap
 from itertools import chain, count, islice
 from random import Random
 from types import CodeType, FunctionType, UnionType
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 from zlib import crc32
 
 import msgspec
@@ -48,8 +46,6 @@ _NOT_SAVED: Final = (
     "no snapshot contains it: keep its data in an annotated attribute, or assign it in prepare() if a "
     "restart may reset it"
 )
-
-K = TypeVar("K")
 
 
 def _known(kind: type[Replicated]) -> frozenset[str]:
@@ -168,7 +164,7 @@ class Watched:
             if self._used[name] or not _is_instance(value, int | float | str | bytes | None)
         }
 
-    def watch(self, table: dict[K, Callable[..., Any]], key: K, run: Callable[..., Any]) -> None:
+    def watch[K](self, table: dict[K, Callable[..., Any]], key: K, run: Callable[..., Any]) -> None:
         """Set `table[key]` to a wrapper of the command `run` that detects changes of attributes outside the state.
 
         After `CALLS` calls, `run` itself replaces the wrapper.

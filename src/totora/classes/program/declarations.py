@@ -1,7 +1,5 @@
 """What replicated objects declare about their stored data, for the comparison of two releases (`schema.declarations`)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ...schema.declarations import Declarations, Fact, facts_of

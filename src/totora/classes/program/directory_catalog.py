@@ -9,8 +9,6 @@ has refused its first snapshot, which `IDENTITY` records. The next program is th
 of commands and migrations are in `schema.upgrade`, because they also apply to logs without a catalog.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

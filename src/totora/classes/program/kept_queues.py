@@ -9,8 +9,6 @@ the jobs. The log overrules the declaration in `IDENTITY`, so the node can go ba
 added the queue is accepted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from copy import copy
 from typing import Any, Final, cast

@@ -3,8 +3,6 @@
 `effects.hidden_fields` detects such copies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Final
 

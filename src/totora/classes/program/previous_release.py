@@ -17,8 +17,6 @@ The status promises only what it can prove. So it also says that going back is n
 * if a transactional class can store such an addition under the rules of totora 0.4.0, which do not refuse it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain
 from typing import Any, Final
@@ -385,7 +383,7 @@ def _is_addition(schema: Schema, data: bytes | None, version: int) -> bool:
 def _fits(fitting: Fitting, data: bytes) -> bool:
     try:
         fitting(data)
-    except (Unfit, ValueError, RecursionError):
+    except Unfit, ValueError, RecursionError:
         return False
     return True
 

@@ -1,7 +1,5 @@
 """`Program`: the objects of one release, with the types of their calls, their signature and their schemas."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import reduce
 from operator import or_

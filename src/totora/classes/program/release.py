@@ -3,8 +3,6 @@
 The package `edits` compares it with what a log has recorded.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple, cast
 from zlib import crc32

@@ -5,8 +5,6 @@
 all of them once, and then each one that is written.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial

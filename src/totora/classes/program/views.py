@@ -3,8 +3,6 @@
 Nothing here changes stored bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from ...state.machine.steps import Steps

@@ -1,7 +1,5 @@
 """State machine of barriers: a process waits at a barrier until a given number of processes have arrived."""
 
-from __future__ import annotations
-
 import msgspec
 
 from ...state.machine.steps import Steps, in_steps

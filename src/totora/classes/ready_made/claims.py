@@ -4,8 +4,6 @@ A queue gives a job to a waiting worker, which may have died or given up since i
 separate object because earlier releases do not know them (`version_numbers`).
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from ...state.methods.method import command

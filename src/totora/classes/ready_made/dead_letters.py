@@ -3,8 +3,6 @@
 Dead letters are a separate object because release 0.1.0 of totora does not know them (`version_numbers`).
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from ...class_names import encoded_as

@@ -3,8 +3,6 @@
 Delays are a separate object because earlier releases do not know them (`version_numbers`).
 """
 
-from __future__ import annotations
-
 from ...state.methods.method import command
 from ..declaring.context import Context
 from ..declaring.replicated import Replicated

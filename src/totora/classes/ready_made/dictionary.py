@@ -1,7 +1,5 @@
 """State machine of a dictionary with conditional changes, keys that expire, ordered ranges and a history of changes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice, takewhile
 from typing import Final

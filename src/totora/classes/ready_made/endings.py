@@ -3,8 +3,6 @@
 Endings are a separate object because earlier releases do not know them (`version_numbers`).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...rules import Rule

@@ -1,7 +1,5 @@
 """`IdlePrefixes`: lets a watch skip the changes of other keys, even if the history no longer has them."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import Any, Final

@@ -1,9 +1,7 @@
 """Adds a job to a queue as a part of a transactional command: `queue.put.direct(job)`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from ...errors import ConfigurationError, EntryTooLarge
 from ..declaring.context import Context
@@ -15,12 +13,10 @@ from ..transactions.transaction import at_commit, staged, writing
 from .delays import Delays
 from .queues import Job
 
-V = TypeVar("V")
-
 JOB_BYTES_MAX: Final = 1 << 20
 
 
-def put_in_transaction(delays: Delays, given: V, encode: Callable[[V], bytes], delay_ns: int) -> int:
+def put_in_transaction[V](delays: Delays, given: V, encode: Callable[[V], bytes], delay_ns: int) -> int:
     """Reserve an ID, and add the job when the current transaction succeeds. Returns the ID.
 
     delays: those of the queue that the command names. The job goes to the queue with that name on the executing node, which is

@@ -8,8 +8,6 @@ All replicas end a lease at the same position in the log. See Gray and Cheriton,
 measures its time in `totora.objects.holding`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from ...raft.deferred import DEFERRED

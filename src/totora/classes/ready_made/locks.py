@@ -1,7 +1,5 @@
 """State machine of locks. It is the basis of locks, semaphores and elections."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import starmap
 

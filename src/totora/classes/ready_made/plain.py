@@ -1,7 +1,5 @@
 """State machines of a counter and a set."""
 
-from __future__ import annotations
-
 from ...raft.session.sorted_keys import SortedKeys
 from ...schema.value_forms import Form
 from ...state.machine.steps import Steps, collect, in_steps

@@ -2,8 +2,6 @@
 any new one, unless it has returned too often (`endings`).
 """
 
-from __future__ import annotations
-
 from typing import Protocol
 
 import msgspec

@@ -8,8 +8,6 @@ defaults that its struct omits.
 A worker gives a job back with the digest of its own type, and names that digest in later requests.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Compares a state that a replay has produced with the parts of a checkpoint."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from itertools import zip_longest

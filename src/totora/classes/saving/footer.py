@@ -5,8 +5,6 @@ environment, it could change stored values without any command. So could an edit
 The footer shows this.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 

@@ -3,8 +3,6 @@
 That data is restored as bytes, whatever the release declares.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import chain, islice
 from typing import Final

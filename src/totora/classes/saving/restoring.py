@@ -1,7 +1,5 @@
 """Puts the parts of a snapshot into replicated objects."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from itertools import chain, pairwise
 from typing import Any

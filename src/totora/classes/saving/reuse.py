@@ -2,8 +2,6 @@
 another one. Then it is reset.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from ...errors import ConfigurationError, SnapshotFailed

@@ -1,7 +1,5 @@
 """`Saving`: the snapshots of a whole program. `snapshots.contents` describes their parts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property, partial
 from typing import Final

@@ -3,10 +3,8 @@
 See docs/appendix/design/stored-types.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -21,7 +19,7 @@ LEFT_OUT: Final = (
 )
 """The explanation for the error message when `Reading.written` refuses a value that omits a field."""
 
-FieldName: TypeAlias = tuple[Record, str]
+type FieldName = tuple[Record, str]
 
 
 class _Default(NamedTuple):

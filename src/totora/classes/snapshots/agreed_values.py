@@ -3,8 +3,6 @@
 Their bytes stay those of the log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import cast
 

@@ -4,8 +4,6 @@ A value of type `Buckets` has one part for each bucket, and a table has several 
 are `corrections`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final

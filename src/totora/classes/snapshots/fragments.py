@@ -4,21 +4,17 @@ A backlog or a history of events is one part with the bytes that msgspec would w
 checksums from those bytes. But no step encodes, keeps or verifies more than a fragment of it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterable, Iterator
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ...state.machine.fragment import Fragment
 from ..store.parts import PART_BYTES
-
-T = TypeVar("T")
 
 FRAGMENT_ITEMS: Final = 512
 """A large value is saved in fragments. Each ends with this many items, or on reaching `PART_BYTES`."""
 
 
-def groups(items: Iterable[tuple[T, int]]) -> Iterator[list[T]]:
+def groups[T](items: Iterable[tuple[T, int]]) -> Iterator[list[T]]:
     """Group items, each given with its size in bytes, into one list per fragment. There is at least one list."""
     group: list[T] = []
     size_bytes = 0

@@ -1,7 +1,5 @@
 """The stored attributes that a class no longer has: what each has probably become, and the message that says so."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from ...schema.compatibility import SchemaComparison, Use

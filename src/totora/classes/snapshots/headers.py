@@ -3,12 +3,10 @@
 Each is stored as the name of an attribute, with a prefix and an empty value, because earlier releases ignore such a part.
 """
 
-from __future__ import annotations
-
 import base64
 import zlib
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 import msgspec
 
@@ -31,7 +29,7 @@ refuse.
 
 _EQUAL, _AGREED, _NEXT_NUMBER, _FAILURE, _UNCOMPARED = "&", "%", ">", "?", "~"
 
-_Form: TypeAlias = Literal["table", "row", "events", "plain", "missing"]
+_Form = Literal["table", "row", "events", "plain", "missing"]
 """How a program keeps an attribute."""
 
 _DECODE_EQUAL: Final = msgspec.json.Decoder(list[tuple[Name, bytes, _Form]]).decode

@@ -1,7 +1,5 @@
 """Turns the fragments of a snapshot into parts for a restore, without holding a whole backlog as one of them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 from ...state.machine.fragment import Fragment

@@ -1,7 +1,5 @@
 """`SortedTables`: the tables whose parts are in the order of their keys in a snapshot."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

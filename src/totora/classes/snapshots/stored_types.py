@@ -4,8 +4,6 @@ That check is for snapshots whose schemas did not come from the log: those of pl
 feature level 8.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final, NoReturn

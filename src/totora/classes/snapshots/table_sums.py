@@ -4,8 +4,6 @@ They come from the footer of the snapshot if the rows are certain to have the va
 type is the same, and decoding runs no code of the user. Otherwise they are computed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """`TableCapture`: the parts of one table in one snapshot, and the checksums of its decoded values."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import chain, compress, islice, pairwise

@@ -5,17 +5,15 @@ Names are the stored ones, so a rename changes no entry. A later release may add
 feature level, unless a release that ignores them gets the same state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
-from typing import Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, Final
 from uuid import UUID
 
 import msgspec
 
 from ...schema.schema import Schema
 
-Name: TypeAlias = tuple[str, str]
+Name = tuple[str, str]
 """The name of an object, and the stored name of its attribute."""
 
 TTL_NS_MAX: Final = 2**62
@@ -364,9 +362,9 @@ class NumbersSkipped(_Change, tag=36):
     next_number: int
 
 
-NameChange: TypeAlias = TypeAgreed | ValueStored | FieldsRemoved | NameRemoved
-CatalogChange: TypeAlias = NameChange | CopyBegun | CatalogAgreed | NumbersSkipped
-Change: TypeAlias = (
+NameChange = TypeAgreed | ValueStored | FieldsRemoved | NameRemoved
+CatalogChange = NameChange | CopyBegun | CatalogAgreed | NumbersSkipped
+Change = (
     RowsWritten
     | TableCleared
     | JobAdded

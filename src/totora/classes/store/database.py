@@ -3,13 +3,11 @@
 It needs no class of the user. A process without the application can apply the changes of a log, and gets the leader's bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import chain
 from types import GenericAlias
-from typing import Any, Final, TypeAlias, assert_never
+from typing import Any, Final, assert_never
 from uuid import UUID
 from zlib import crc32
 
@@ -92,7 +90,7 @@ class StoredTable:
         return self.decode_keys(bound)[0] if bound else None
 
 
-Version: TypeAlias = dict[StoredTable, Rows]
+Version = dict[StoredTable, Rows]
 """The rows of all tables at one entry. Later changes of the database do not affect them, so any thread can read them."""
 
 

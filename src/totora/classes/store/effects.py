@@ -12,14 +12,12 @@ Nodes also discard the pieces of an incomplete group if anything but the renewal
 snapshot begins between effects and their calls, so snapshots need not contain pieces.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import takewhile
 from operator import is_not
-from typing import Final, TypeAlias, cast
+from typing import Final, cast
 
 import msgspec
 
@@ -78,7 +76,7 @@ class OwnChanges(msgspec.Struct, array_like=True, gc=False, tag=1):
     changes: list[Change]
 
 
-RangeItem: TypeAlias = RowRange | TypeAgreed | OwnChanges
+RangeItem = RowRange | TypeAgreed | OwnChanges
 
 encode_effects: Final = msgspec.msgpack.Encoder().encode
 

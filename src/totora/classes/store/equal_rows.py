@@ -11,14 +11,12 @@ copies would also hide an existing difference. So unless the cluster is new, all
 values, and a majority must agree.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 from .changes import Name
 
-Extents: TypeAlias = Mapping[Name, bytes]
+type Extents = Mapping[Name, bytes]
 """How much of each attribute has the same bytes on all replicas.
 
 That is `ALL`, the rows before an encoded key, or the events from an encoded position on.

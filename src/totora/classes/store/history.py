@@ -1,7 +1,5 @@
 """`History`: the positions of the latest events of a stream. The events may be bytes."""
 
-from __future__ import annotations
-
 from itertools import takewhile
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The rows of an attribute as parts of a snapshot, and the checksum of their bytes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Any, Final

@@ -5,8 +5,6 @@ ends. So each piece is read as a separate collection, together with the bytes af
 position.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Iterator, Sequence

@@ -3,14 +3,10 @@
 See docs/appendix/design/execution.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Any, Self, TypeVar, cast
+from typing import Any, Self, cast
 
 from ...state.machine.steps import STEP_ITEMS, Steps
-
-T = TypeVar("T")
 
 
 class Task(int):
@@ -56,7 +52,7 @@ class Task(int):
         return self._result
 
 
-def as_task(name: str, hint: Any, function: Callable[[], T]) -> Steps[T]:
+def as_task[T](name: str, hint: Any, function: Callable[[], T]) -> Steps[T]:
     """Call a function as a `Task`, possibly in another thread, and return its result.
 
     The function must not use the state, which a snapshot may replace meanwhile. `hint` is the annotation of the values

@@ -1,7 +1,5 @@
 """Finds the line that has changed an attribute, after the call has ended. Watching all assignments would be too slow."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from inspect import getattr_static
 from types import CodeType, FunctionType

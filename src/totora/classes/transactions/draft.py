@@ -1,10 +1,8 @@
 """`Draft`: one attribute as one transaction sees it. It reads rows that nothing changes meanwhile, and keeps its writes apart."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from itertools import chain, starmap
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol
 
 from ...errors import ConfigurationError, InvalidRequest
 from ...schema.lost_parts import LostParts
@@ -22,10 +20,10 @@ SCAN_KEPT_BYTES_MAX: Final = 16 << 20
 They also stop when `SCAN_KEPT_MAX` values are cached.
 """
 
-Encoded: TypeAlias = list[tuple[Any, bytes]]
+type Encoded = list[tuple[Any, bytes]]
 """The rows that a transaction writes to one table, as pairs of a key and an encoded value."""
 
-_MISSING: Final = object()
+_MISSING = sentinel("_MISSING")
 
 _NOT_ENCODED_YET: Final = b""
 """The placeholder row of a new key in a transaction's copy of the rows. The value itself is in `Draft.values`."""

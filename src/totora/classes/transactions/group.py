@@ -1,7 +1,5 @@
 """`Group`: what the transactions of one state machine share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol
 

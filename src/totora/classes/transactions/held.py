@@ -6,8 +6,6 @@ Reference counts find the records that a program has kept from earlier calls. A 
 so that a retry fails too. Such a record may be outdated, and assigning the value that it has already changes nothing.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Iterator
 from gc import get_referents, is_tracked

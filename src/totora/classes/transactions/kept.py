@@ -6,8 +6,6 @@ that the program still has are compared before and after a command. Usually ther
 The changes of a failed command to them are undone. Otherwise its retry would change nothing, and pass.
 """
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import accumulate, chain, compress
@@ -25,7 +23,7 @@ CHEAP_MAX: Final = 2_000
 
 Comparing more before and after each command takes milliseconds.
 """
-_DELETED: Final = object()
+_DELETED = sentinel("_DELETED")
 
 
 class KeptRecords:

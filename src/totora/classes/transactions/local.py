@@ -1,7 +1,5 @@
 """Transactions that change the objects of this process themselves: in a unit test, during the set-up, or in a constructor."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """What the pages of tables and indexes share: their limit, and the argument `before`."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from .running import running_here

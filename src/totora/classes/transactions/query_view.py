@@ -2,8 +2,6 @@
 (docs/appendix/design/execution.md).
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Mapping
 
 from ...ports import CallInterrupted

@@ -4,16 +4,12 @@ The algorithms may change only with a new feature level (docs/design/rules.md). 
 with Python.
 """
 
-from __future__ import annotations
-
 from collections.abc import MutableSequence, Sequence
 from hashlib import shake_128
 from operator import index
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ...state.machine.moment import Moment
-
-T = TypeVar("T")
 
 _EXTRA_BYTES: Final = 16
 """The random bytes that `randint` draws beyond what its range needs, to keep the modulo bias below 2 ** -128."""
@@ -58,7 +54,7 @@ class Random:
             raise ValueError(f"there is no integer from {low} to {high}")
         return low + int.from_bytes(self.randbytes(count.bit_length() // 8 + 1 + _EXTRA_BYTES)) % count
 
-    def choice(self, items: Sequence[T]) -> T:
+    def choice[T](self, items: Sequence[T]) -> T:
         """Return a random item. Raises IndexError if there is none."""
         if not items:
             raise IndexError("there is no item to choose")

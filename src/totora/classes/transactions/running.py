@@ -5,19 +5,15 @@ for example at the next leader. The commands of other classes run on every node,
 So a command must not call `self.add(...)` as users do: each execution would send another request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from threading import local
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from ...errors import ConfigurationError
 from ...state.machine.moment import Moment
 from ...state.machine.steps import STEP_ITEMS, Steps, Unfinished, advance
 from ..store.database import Version
 from ..store.tasks import Task
-
-T = TypeVar("T")
 
 
 class CurrentCall:
@@ -188,7 +184,7 @@ RUNNING: Final[dict[Running, None]] = {}
 """The state machines that are executing a command or query, in all threads. When a user makes a call, there is rarely one."""
 
 
-def marked_steps(running: Running, steps: Steps[T]) -> Steps[T]:
+def marked_steps[T](running: Running, steps: Steps[T]) -> Steps[T]:
     """Run these steps with the state machine registered in `RUNNING` during each, but not between them."""
     while True:
         RUNNING[running] = None

@@ -4,8 +4,6 @@
 that is no field. Only tests and `--dev` call that. Elsewhere a call pays only for the test `if WATCHERS`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager, suppress

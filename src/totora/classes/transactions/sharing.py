@@ -1,11 +1,9 @@
 """Refuses one record in two rows. Each row would get a copy, so a later change of the record would reach only one of them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from operator import methodcaller
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from ...errors import InvalidRequest
 from ..values.layout import Access, Branch, Layout, Variant
@@ -74,7 +72,7 @@ class _Way(NamedTuple):
     steps: list[tuple[Callable[[Any], Iterable[Any]], _Plan]]
 
 
-_Plan: TypeAlias = dict[type, _Way]
+_Plan = dict[type, _Way]
 
 
 def record_finder(layout: Layout) -> Callable[[Any], list[Any]] | None:

@@ -8,8 +8,6 @@ A rejected record is acknowledged, so it is kept. If it could not be restored ex
 stays.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import lru_cache

@@ -13,8 +13,6 @@ If a release adds a field to a record that is a key, the values are still compar
 recursive type, paths that repeat fields more than twice share one checksum.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain, islice, repeat
 from typing import Any, Final, NamedTuple

@@ -7,8 +7,6 @@ leaves out all defaults, so that it stays the same if a field is added without a
 is known.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import groupby
 from typing import Any, Self

@@ -1,7 +1,5 @@
 """The keys of dictionaries in checksums: equal keys have equal encodings, in every program that allows them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice, repeat
 from typing import Any, Final

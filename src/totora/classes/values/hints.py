@@ -1,7 +1,5 @@
 """Functions for type annotations and their values: initial values, mutability, order and short texts."""
 
-from __future__ import annotations
-
 import enum
 import reprlib
 from collections.abc import Callable, Collection, Iterable, Iterator

@@ -1,7 +1,5 @@
 """`KeyType`: checks the keys of a table, and turns prefixes into ranges."""
 
-from __future__ import annotations
-
 import reprlib
 import sys
 from collections.abc import Callable

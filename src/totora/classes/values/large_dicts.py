@@ -1,7 +1,5 @@
 """Encodes a large dictionary or list in steps, as the same bytes that msgspec writes at once."""
 
-from __future__ import annotations
-
 import struct
 from collections import defaultdict
 from collections.abc import Generator, Iterable, Iterator

@@ -4,8 +4,6 @@ A `Branch` takes the same field, or all items, from many values at once. So a wa
 mostly in C.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """`Parts`: splits a stored value into its nested records, to reach the fields that one release does not declare."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from functools import lru_cache

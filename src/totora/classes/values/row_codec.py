@@ -1,7 +1,5 @@
 """`RowCodec`: encodes the rows of one attribute, and refuses a value that it could not read back."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from copy import copy, deepcopy

@@ -4,8 +4,6 @@ Only the builder can decode a wide value, so it also decodes what contains one. 
 ordinary value in place of each wide one. If the results differ in anything else, the snapshot fails.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import msgspec

@@ -1,7 +1,5 @@
 """Compares stored bytes with the value that was decoded from them. This runs no code of the user's classes."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from contextlib import suppress
 from typing import Any, cast
@@ -21,7 +19,7 @@ def is_changed(stored: bytes, value: object, layout: Layout) -> bool:
     """
     try:
         encoded = encode(value)
-    except (TypeError, ValueError, OverflowError, RecursionError):
+    except TypeError, ValueError, OverflowError, RecursionError:
         return True
     if encoded == stored:
         return False

@@ -4,8 +4,6 @@ If decoded data lacks a field and the class has its default as an attribute, msg
 gives the default, but `vars` and all later encodings lack it. So equal records may have different encodings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from copy import copy
@@ -24,8 +22,6 @@ from ...schema.decoding import decoder_of
 from ...schema.evolution import evolution_of
 from ...schema.models import encode
 from ...schema.type_info import class_of, classes_in, fields_of, set_field, types_in, walk
-
-T = TypeVar("T")
 
 _SCALARS: Final = frozenset((str, int, float, bool, bytes, NoneType))
 
@@ -59,7 +55,7 @@ def may_be_incomplete(hint: Any) -> bool:
         return True
 
 
-def completed(value: T) -> T:
+def completed[T](value: T) -> T:
     """Return the value with all unset fields set to their defaults, copying the parts that must change.
 
     A value that contains itself is returned as it is, because it has no encoding.

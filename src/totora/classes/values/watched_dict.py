@@ -1,7 +1,5 @@
 """`WatchedDict`: tells `del d[k]; d[k] = x` from `d[k] = x`, which leave equal dictionaries (`effects.hidden_fields`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, MutableMapping
 from typing import Any
 

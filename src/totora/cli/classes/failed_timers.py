@@ -1,7 +1,5 @@
 """`totora failed-timers`: lists, retries and discards the timers whose commands have raised an error."""
 
-from __future__ import annotations
-
 import click
 
 from ...classes.declaring.schedules import Failure, Schedules

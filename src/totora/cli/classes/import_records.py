@@ -1,7 +1,5 @@
 """`totora import`: writes the records of a file to a running cluster."""
 
-from __future__ import annotations
-
 import os
 import stat
 import sys

@@ -1,10 +1,8 @@
 """`totora kv`: keys and values in a cluster of `totora serve`."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -17,10 +15,8 @@ from ..support.options import Seconds
 from ..support.running import ask
 from ..support.text import escape, to_json
 
-R = TypeVar("R")
 
-
-def _ask(options: ClusterOptions, question: Callable[[Dict[str]], Awaitable[R]]) -> R:
+def _ask[R](options: ClusterOptions, question: Callable[[Dict[str]], Awaitable[R]]) -> R:
     """Return the result of `question` for the dictionary of the cluster. Raises the same errors as `ask`."""
     batteries = Batteries()
     return ask(options, lambda client: question(batteries.kv), objects=[batteries])

@@ -1,13 +1,11 @@
 """`totora lock`, `elect` and `once`: run a command while holding a lock, while winning an election, or once per period."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import sys
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 import click
 
@@ -26,8 +24,6 @@ from ..support.exits import Failed
 from ..support.options import Period, Seconds
 from ..support.running import new_client, run, why_failed
 from ..support.text import escape
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 SILENT_S: Final = 3.0
 """After this time, the command prints what it is waiting for."""
@@ -77,7 +73,7 @@ waiting is over. TOTORA_PERIOD contains the start of the period. TOTORA_TOKEN an
 """
 
 
-def _holding(command: F) -> F:
+def _holding[F: Callable[..., Any]](command: F) -> F:
     """Add the arguments and options that `totora lock`, `totora elect` and `totora once` share."""
     for option in (
         click.option(

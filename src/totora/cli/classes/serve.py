@@ -1,7 +1,5 @@
 """`totora serve` runs a node with keys, locks and jobs."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import click

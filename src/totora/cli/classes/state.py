@@ -1,7 +1,5 @@
 """`totora state`: prints the state of your objects, now or as it was after any entry."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from functools import partial

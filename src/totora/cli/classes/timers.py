@@ -1,7 +1,5 @@
 """`totora timers`: lists and cancels pending timers."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import Final, NamedTuple
 

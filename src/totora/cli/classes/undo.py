@@ -1,7 +1,5 @@
 """`totora undo`: returns the records that some entries have written to their former state."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Callable, Sequence

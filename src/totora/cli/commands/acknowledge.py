@@ -1,7 +1,5 @@
 """`totora acknowledge`: tells nodes that an operator has seen the differences that they have found."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

@@ -3,8 +3,6 @@
 source -> lines -> groups -> sent -> acknowledged
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys
@@ -13,7 +11,7 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import click
 
@@ -43,7 +41,7 @@ LAST_ANSWERS_S: Final = 1.0
 
 _DEFINITE_FAILURES: Final = (InvalidRequest, NotAppended, ConfigurationError)
 
-PendingAppend: TypeAlias = asyncio.Future[Sequence[Entry[str]]]
+type PendingAppend = asyncio.Future[Sequence[Entry[str]]]
 
 
 @click.command()
@@ -158,7 +156,7 @@ class _Appending:
                     # Wait for the outcome of a long line. If the cluster refuses it for its size, no later line may be
                     # appended.
                     await self._at_most(0)
-        except (Failed, OSError):
+        except Failed, OSError:
             await self._at_most(0)
             raise
         await self._at_most(0)

@@ -1,7 +1,5 @@
 """`totora call`: runs a command or a query of your state machine or your objects."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from difflib import get_close_matches
@@ -125,5 +123,5 @@ def _callees_of(machine: ServiceMachine, client: Client[Any]) -> dict[str, Calla
 def _form_of(returns: Any) -> JsonForm:
     try:
         return JsonForm(returns)
-    except (TypeError, NameError):  # The annotation of a result need not be one that msgspec supports.
+    except TypeError, NameError:  # The annotation of a result need not be one that msgspec supports.
         return JsonForm(Any)

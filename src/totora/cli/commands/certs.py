@@ -1,7 +1,5 @@
 """`totora certs`: creates a CA, and creates and renews the certificates of nodes and clients."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 from importlib.util import find_spec
@@ -15,6 +13,7 @@ from ..support.destinations import destination
 from ..support.exits import Failed
 from ..support.options import OutputPath, json_option, nodes_option
 from ..support.text import escape, to_json
+lazy from ..support.certificates import CA, Authority, alternative_names
 
 _HELP: Final = """Create NAME.pem and NAME.key for each name, and a CA if the directory has none.
 
@@ -64,8 +63,6 @@ def certs(
     """Create or renew the named certificates, and create a CA if the directory has none."""
     if find_spec("cryptography") is None:
         raise Failed("this command needs the package cryptography: install totora with its extra `certs`")
-    from ..support.certificates import CA, Authority, alternative_names
-
     destination(directory, "directory")
     existing = {path.stem for path in directory.glob("*.pem")}
     if renew and not existing:

@@ -1,7 +1,5 @@
 """`totora check-file`: has a running node check its SQLite file."""
 
-from __future__ import annotations
-
 import click
 
 from ...facade.client import check_file_of

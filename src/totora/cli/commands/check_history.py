@@ -1,7 +1,5 @@
 """`totora check-history`: checks whether a history of operations is linearizable."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Generator, Iterable

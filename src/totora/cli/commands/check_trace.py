@@ -1,7 +1,5 @@
 """`totora check-trace`: checks a trace of any Raft implementation against the specification."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import nullcontext
 from pathlib import Path

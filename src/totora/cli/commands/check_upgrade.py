@@ -1,7 +1,5 @@
 """`totora check-upgrade`: tells whether a new release of your program would start with the same state."""
 
-from __future__ import annotations
-
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path

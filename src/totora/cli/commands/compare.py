@@ -1,7 +1,5 @@
 """`totora compare`: compares the states of all members."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

@@ -1,7 +1,5 @@
 """`totora finalize`: puts a held release in force, or tries a failed migration again."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

@@ -1,7 +1,5 @@
 """`totora health`: checks a node that was started with --http, for systemd, containers and scripts."""
 
-from __future__ import annotations
-
 import http.client
 import socket
 import ssl
@@ -90,7 +88,7 @@ def _ask(
         return Explanation(
             f"connection refused: check that the node runs with --http {format_address(address)}"
         )
-    except (http.client.HTTPException, ConnectionResetError, UnicodeError):
+    except http.client.HTTPException, ConnectionResetError, UnicodeError:
         return Explanation(_NO_RESPONSE if contexts is not None else _ENCRYPTED)
     except socket.gaierror as error:
         return Explanation(f"cannot be found in DNS ({error.strerror})")

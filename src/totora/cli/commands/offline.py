@@ -1,7 +1,5 @@
 """`totora verify`: reads the data directory of a stopped node."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,6 +15,7 @@ from ...raft.system.machine_directory import MACHINE_DIRECTORY
 from ..support.exits import Failed
 from ..support.options import json_option
 from ..support.text import count, escape, to_json
+lazy from ...sqlite.running.damage import damage_of_stopped
 
 SOUND: Final = "nothing is missing, all checksums match"
 
@@ -59,9 +58,6 @@ def verify(data_dir: Path, as_json: bool) -> None:
 def _sqlite_damages(data_dir: Path) -> Iterator[StorageError]:
     if not (file := data_dir / MACHINE_DIRECTORY / "state.sqlite").is_file():
         return
-    # This import is local, so that directories without a SQLite file are verified sooner.
-    from ...sqlite.running.damage import damage_of_stopped
-
     if (damage := damage_of_stopped(file)) is not None:
         yield StorageError(str(file), None, damage)
 

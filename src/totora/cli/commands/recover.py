@@ -1,7 +1,5 @@
 """`totora recover`: makes a new cluster from the data directory of one surviving node."""
 
-from __future__ import annotations
-
 import random
 import sys
 import time

@@ -1,7 +1,5 @@
 """`totora repair`: replaces the state of a node with that of another member."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

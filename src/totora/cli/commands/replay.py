@@ -1,7 +1,5 @@
 """`totora replay`: shows a trace of any Raft implementation as a page for the browser."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

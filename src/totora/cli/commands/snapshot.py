@@ -1,7 +1,5 @@
 """`totora snapshot`: makes nodes take a snapshot and compact their logs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

@@ -1,7 +1,5 @@
 """`totora status`: prints the state of each node, and problems of the cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """`totora terminate`: rolls back the transaction, method or migration that holds the write lock."""
 
-from __future__ import annotations
-
 import getpass
 import re
 from typing import Final
@@ -43,5 +41,5 @@ def terminate(options: ClusterOptions, id: str) -> None:
 def _user_name() -> str:
     try:
         return getpass.getuser()
-    except (OSError, KeyError):  # The user of a container may have no name.
+    except OSError, KeyError:  # The user of a container may have no name.
         return "an operator"

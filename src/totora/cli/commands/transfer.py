@@ -1,7 +1,5 @@
 """`totora transfer`: transfers leadership."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, Final
 

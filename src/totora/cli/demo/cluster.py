@@ -1,7 +1,5 @@
 """Starts, watches, kills and stops node processes on this host. Each has its own data directory."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -3,8 +3,6 @@
 The client sends the lines to the cluster. At the end, the three logs are read from disk and compared with the lines.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import tempfile
@@ -14,6 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import click
+lazy from rich.console import Console
 
 from ...facade.client import Client
 from ...types import Entry, NodeId
@@ -27,6 +26,8 @@ from .steps import ReadLog, Script, together
 from .text import Text, load
 from .verify import compare
 from .views import JsonView, PlainView, Scene, View
+lazy from .live import LiveView
+lazy from .tour import run_tour
 
 NODES: Final = 3
 SEGMENT_BYTES: Final = 4 << 20
@@ -67,8 +68,6 @@ def demo(context: click.Context, file: Path | None, entries: int, tour: bool, as
         given = context.get_parameter_source("entries") != click.core.ParameterSource.DEFAULT
         if file is not None or given:
             raise click.UsageError("--tour has its own lines: leave out FILE and --entries")
-        from .tour import run_tour
-
         run_tour(as_json=as_json)
     else:
         run_demo(file, entries=entries, as_json=as_json)
@@ -102,13 +101,9 @@ def _view(scene: Scene, as_json: bool) -> View:
         return JsonView(scene)
     if not sys.stdout.isatty():
         return PlainView(scene)
-    from rich.console import Console
-
     console = Console(highlight=False)
     if console.is_dumb_terminal:
         return PlainView(scene)
-    from .live import LiveView
-
     return LiveView(scene, console)
 
 

@@ -1,7 +1,5 @@
 """Sends the lines to the cluster, one request for each, and records the acknowledgements."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Sequence

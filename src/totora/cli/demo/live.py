@@ -1,7 +1,5 @@
 """Shows the demo on a terminal: a table of the three nodes, the progress, and the events below them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from rich.console import Console, Group, RenderableType

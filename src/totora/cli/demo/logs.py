@@ -1,7 +1,5 @@
 """Reads the log from the data directory of a stopped node, without changing anything."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -4,8 +4,6 @@ It writes its status to stdout ten times a second and whenever its role changes.
 ends with its parent process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,12 +1,10 @@
 """The base class of the demo and of its tour: runs the steps, reports events, and stops at the first error."""
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Sequence
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from ...errors import RaftError
 from ...types import Entry
@@ -19,7 +17,7 @@ from .views import Event, Scene, Tone, View
 HANG_S: Final = 300.0
 """The maximum time for all steps. It is reached only if something hangs."""
 
-ReadLog: TypeAlias = Callable[[Path], list[Entry[str]]]
+type ReadLog = Callable[[Path], list[Entry[str]]]
 """Reads the log from the data directory of a stopped node."""
 
 

@@ -1,7 +1,5 @@
 """The text that the demo replicates: the lines of a file, or of this project."""
 
-from __future__ import annotations
-
 from itertools import chain, islice, repeat
 from pathlib import Path
 

@@ -4,8 +4,6 @@ The cluster grows from one node to five, each node is replaced, and then two are
 are read from disk and compared with the acknowledged lines.
 """
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 import time

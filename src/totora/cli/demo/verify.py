@@ -1,7 +1,5 @@
 """Compares the logs on disk with the lines that the cluster acknowledged."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain, islice, pairwise
 from typing import Final

@@ -1,18 +1,16 @@
 """Shows the demo without a terminal: as plain lines, or as JSON lines."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, Final, Literal, Protocol, TypeAlias
+from typing import Any, Final, Literal, Protocol
 
 from ...types import NodeId, NodeStatus
 from ..support.text import escape, to_json
 
-Tone: TypeAlias = Literal["fact", "good", "bad", "kill"]
+type Tone = Literal["fact", "good", "bad", "kill"]
 
-Mark: TypeAlias = Literal["starting", "killed", "catching up", "stopped", "reading", "verified", "damaged"]
+Mark = Literal["starting", "killed", "catching up", "stopped", "reading", "verified", "damaged"]
 """A state of a node that replaces its role on the display."""
 
 PROGRESS_STEPS: Final = 10

@@ -1,7 +1,5 @@
 """`totora etcd` runs a node with the configuration of etcd."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os
@@ -9,7 +7,7 @@ from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from importlib.util import find_spec
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
@@ -33,9 +31,10 @@ from .members import InitialMembers, data_directory, find_members, has_state_new
 from .served_objects import served_objects
 from .sources import collect, parse_words
 from .table import SUPPORTED
-
-if TYPE_CHECKING:
-    from .configuration import Configuration
+lazy from ...etcd.api import Etcd
+lazy from ...etcd.server.cluster import VERSION
+lazy from ...etcd.server.listener import serve
+lazy from .configuration import Configuration, translate
 
 JOIN_S: Final = 10.0
 """After this time without a log entry, a member says how to correct its first start."""
@@ -76,9 +75,6 @@ def etcd(given: dict[str, str]) -> None:
     """Run a node that serves etcd's API, configured by etcd's flags, variables or configuration file."""
     if missing := [package for package in ("bcrypt", "h11", "hpack") if find_spec(package) is None]:
         raise Failed(f"the package {missing[0]} is missing: install totora with its extra `etcd`")
-    from ...etcd.server.cluster import VERSION
-    from .configuration import translate
-
     if Flags(given).is_true("version"):
         print(f"etcd Version: {VERSION}\ntotora Version: {__version__}")
         return
@@ -110,9 +106,6 @@ async def running_member(
     flags: Flags, configuration: Configuration, members: InitialMembers
 ) -> AsyncGenerator[Node[Any]]:
     """Run the node and the server of etcd's API until the end of the block."""
-    from ...etcd.api import Etcd
-    from ...etcd.server.listener import serve
-
     store, data = Etcd(quota_bytes=configuration.quota_bytes), data_directory(flags)
     require_intended(str(data))
     bind, *other_binds = configuration.binds

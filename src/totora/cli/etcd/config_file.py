@@ -1,7 +1,5 @@
 """Reads etcd's configuration file."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import suppress

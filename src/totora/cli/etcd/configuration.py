@@ -1,7 +1,5 @@
 """`Configuration`: what etcd's flags mean for a node and for the server of etcd's API."""
 
-from __future__ import annotations
-
 import logging
 import os
 import ssl

@@ -1,7 +1,5 @@
 """`Flags`: the values of etcd's flags, read as Go reads them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The part of `totora restore` that makes a member of a new cluster from a snapshot of etcd."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The URLs that a member listens on: free ports for port 0, and conflicts between them."""
 
-from __future__ import annotations
-
 import socket
 import sys
 from collections.abc import Generator

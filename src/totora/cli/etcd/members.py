@@ -4,8 +4,6 @@ The members of a new cluster are numbered in the order of their names. If the cl
 the ID that belongs to its peer URL. After the first start, the data directory contains the ID.
 """
 
-from __future__ import annotations
-
 import random
 import ssl
 from collections.abc import Callable, Iterable, Sequence

@@ -1,7 +1,5 @@
 """The TLS contexts for etcd's flags. The scheme of a URL decides whether it is encrypted."""
 
-from __future__ import annotations
-
 import re
 import ssl
 from collections.abc import Callable

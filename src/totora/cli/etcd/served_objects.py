@@ -1,7 +1,5 @@
 """The objects of the nodes that the command line runs without a program of the user."""
 
-from __future__ import annotations
-
 from ...classes.declaring.listing import Handle, Since
 from ...etcd.api import Etcd
 from ...objects import Batteries

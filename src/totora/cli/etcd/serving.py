@@ -1,7 +1,5 @@
 """The extension for --etcd: it serves etcd's API from the store among the objects of a node."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager
 

@@ -1,7 +1,5 @@
 """Collects the flags from the command line, the environment and the file, with etcd's precedence."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from difflib import get_close_matches
 from pathlib import Path

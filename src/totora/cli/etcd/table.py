@@ -1,7 +1,5 @@
 """The flags of etcd 3.4 to 3.6, by what totora does with them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 SUPPORTED: Final[dict[str, tuple[str, str]]] = {

@@ -1,7 +1,5 @@
 """Finds the batches that a reader needs if it begins in the middle of a log with effects."""
 
-from __future__ import annotations
-
 from ...errors import Compacted, OutOfRange
 from ...raft.api.backend import Backend
 from ...raft.core.batch import Batch, Kind
@@ -22,7 +20,7 @@ async def batches_before(log: Backend, index: LogIndex) -> list[Batch]:
     while index > 1 and calls <= GROUP_MAX:
         try:
             (batch, *_), _ = await log.load_page(index - 1, index - 1, None)
-        except (Compacted, OutOfRange):
+        except Compacted, OutOfRange:
             break
         if batch.rules < Rule.EFFECTS or batch.kind not in (Kind.ENTRIES, Kind.EFFECTS):
             break

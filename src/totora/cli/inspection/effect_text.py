@@ -1,7 +1,5 @@
 """The effects and the outcome of a call as lines of text, from their JSON form."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from ..support.text import to_json

@@ -1,7 +1,5 @@
 """Checks the names of objects, attributes and commands that the user selects, so that a typo is no empty result."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from difflib import get_close_matches
 

@@ -1,7 +1,5 @@
 """The statements and the outcome of a call of a SQLite method, as JSON."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Final
 
@@ -51,5 +49,5 @@ def record_in(data: bytes) -> ShownRecord | None:
     """Decode an entry with the recorded call of a SQLite method. Return None for another kind of entry."""
     try:
         return ShownRecord(data) if data else None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None

@@ -1,7 +1,5 @@
 """Turns values into JSON for people. A value that cannot be decoded is marked, and does not hide the others."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
@@ -21,7 +19,7 @@ def shown_as(hint: Any) -> Callable[[Any], Any]:
     """Return a function that gives the JSON form of a value of this type."""
     try:
         form = JsonForm(hint)
-    except (TypeError, NameError):
+    except TypeError, NameError:
         # The attributes of a non-transactional class may have annotations that msgspec does not support.
         form = UNTYPED
 
@@ -70,7 +68,7 @@ class WantedKey:
         self._text: Final = text
         try:
             self._json = to_json(msgspec.json.decode(text))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             self._json = ""
 
     def of_type(self, hint: Any) -> Any:

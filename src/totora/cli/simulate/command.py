@@ -1,7 +1,5 @@
 """`totora simulate`: its options, and the checks of their combinations."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs the simulations of `totora simulate`: a campaign of many seeds in several processes, or the replay of one run."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys
@@ -156,7 +154,7 @@ class _Play:
         file.write_bytes(dump_case(case))
         try:
             page = self._workers.submit(write_page, case, file.with_suffix(".jsonl")).result()
-        except (WorkerDied, CancelledError, RuntimeError, ValueError, OSError):
+        except WorkerDied, CancelledError, RuntimeError, ValueError, OSError:
             # The HTML page is optional, because the file that was saved above suffices to repeat the run.
             page = None
         self._view.shrunk(plan, case, file, page)

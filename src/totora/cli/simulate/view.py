@@ -1,7 +1,5 @@
 """What `totora simulate` shows: violations as they are found, a progress line on a terminal, and a summary at the end."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

@@ -4,8 +4,6 @@ SQLite counts only the rows that an INSERT, UPDATE or DELETE changes directly.
 An operator who reads "0 rows" would repeat the script.
 """
 
-from __future__ import annotations
-
 from itertools import islice, takewhile
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """`Result`: what a statement of `totora sql` has returned, as a table or as JSON."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator
 from typing import Any, Final, NamedTuple, Self

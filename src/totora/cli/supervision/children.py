@@ -1,7 +1,5 @@
 """Runs the commands of the user as child processes, under `supervisor.py`."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os
@@ -13,7 +11,7 @@ import time
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 import click
 
@@ -23,8 +21,6 @@ from ..support.blocked_loop import count_signal
 from ..support.exits import Failed, Interrupted
 from . import supervisor
 from .inherited import inherited
-
-T = TypeVar("T")
 
 _supervisors: Final[set[int]] = set()
 """The process IDs of the supervisors that run now."""
@@ -343,7 +339,7 @@ def handling_signals(numbers: Iterable[int], handle: Callable[[int], object]) ->
             signal.signal(each, handler)
 
 
-async def first_of(*coroutines: Coroutine[Any, Any, T]) -> T:
+async def first_of[T](*coroutines: Coroutine[Any, Any, T]) -> T:
     """Return the result of the coroutine that ends first, after the others were cancelled and have ended."""
     tasks = [asyncio.create_task(each) for each in coroutines]
     try:

@@ -1,7 +1,5 @@
 """What this process has inherited from its caller. Commands get this, and not what totora or a service has changed since."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Mapping
@@ -9,6 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
 from typing import Final
+lazy import resource
 
 from .supervisor import original_environment, signals_named
 
@@ -67,8 +66,6 @@ class Inherited:
         return None if self.directory == _directory() else self.directory
 
     def changed_limits(self) -> dict[int, tuple[int, int]]:
-        import resource
-
         return {which: limit for which, limit in self.limits.items() if limit != resource.getrlimit(which)}
 
 
@@ -79,8 +76,6 @@ def inherited() -> Inherited:
     Make that call before signals are handled, limits are raised, or the user's code is imported.
     """
     # Windows lacks `resource`. It imports this module, but never calls this function.
-    import resource
-
     umask = os.umask(0o077)
     os.umask(umask)
     try:

@@ -4,8 +4,6 @@ The child is the same command line, with a temporary directory in the variable `
 reports which files it has imported, and whether it has started.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os
@@ -83,7 +81,7 @@ class DevDirectory:
         """Tell the parent process if the node in this block fails, possibly because it has refused its data."""
         try:
             yield
-        except (ConfigurationError, Failed):
+        except ConfigurationError, Failed:
             self.set_status("refused")
             raise
 

@@ -3,8 +3,6 @@
 That its process runs does not prove it. The master of gunicorn keeps running while each worker exits or hangs in an import.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import socket

@@ -1,7 +1,5 @@
 """When the command of `totora run` may start, and which nodes it gets."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """`ServerWatch`: runs the command of `totora run`, and tells its node whether the command works."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine

@@ -1,7 +1,5 @@
 """The part of `children` that `totora run --dev` needs, for Windows."""
 
-from __future__ import annotations
-
 import sys
 
 assert sys.platform == "win32", "type checkers skip the rest of this module on other systems"

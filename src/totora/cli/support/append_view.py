@@ -1,7 +1,5 @@
 """What `totora append` shows on stderr while it runs: nothing, a progress bar, or the index of each line that the user types."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import stat
@@ -10,16 +8,18 @@ import time
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy from rich.console import Console, Group, RenderableType
+lazy from rich.live import Live
+lazy from rich.progress_bar import ProgressBar
+lazy from rich.table import Table
+lazy from rich.text import Text
 
 from ...facade.client import Client
 from ...raft.client.diagnosis import ASK_S, why_unavailable
 from ...types import Entry
 from .text import count, escape
-
-if TYPE_CHECKING:
-    from rich.console import Console, RenderableType
-
 
 FRAME_S: Final = 0.1
 FRAMES_OF_RATE: Final = 20
@@ -114,9 +114,6 @@ class Bar(_Live):
     """
 
     def __init__(self, size_bytes: int | None, console: Console | None = None) -> None:
-        from rich.console import Console
-        from rich.live import Live
-
         super().__init__()
         self._size_bytes = size_bytes
         self._appended_bytes = 0
@@ -143,11 +140,6 @@ class Bar(_Live):
         self._live.update(self._render(rate, waiting), refresh=True)
 
     def _render(self, rate: float, waiting: str | None) -> RenderableType:
-        from rich.console import Group
-        from rich.progress_bar import ProgressBar
-        from rich.table import Table
-        from rich.text import Text
-
         row: list[RenderableType] = [Text(f"{count(self.appended, 'line')}  {rate:,.0f}/s")]
         if self._size_bytes:
             done = min(self._appended_bytes, self._size_bytes)

@@ -3,14 +3,14 @@
 Python waits at exit for the workers of each thread pool, such as that of `asyncio.to_thread`, even if they are daemons.
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import sys
 import threading
 from contextlib import suppress
 from typing import Final
+
+lazy from .blocked_loop import print_last_message
 
 THREADS_S: Final = 2.0
 """How long the process waits at exit for other threads. Idle pool workers end within it, even on a busy host."""
@@ -32,9 +32,8 @@ def note_exit(code: int) -> None:
     """
     if not is_limited.is_set():
         return
-    # `blocked_loop` is imported late, because it loads asyncio, which `totora --help` does not need.
-    from .blocked_loop import print_last_message
 
+    # `blocked_loop` is imported late, because it loads asyncio, which `totora --help` does not need.
     def leave() -> None:
         print_last_message(_MESSAGE)
         os._exit(code)

@@ -1,7 +1,5 @@
 """Ends the process after a repeated signal, if code of the user blocks the event loop that should stop it."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections import Counter

@@ -1,7 +1,5 @@
 """Recognizes the data of the services that come with totora, so that no command needs --objects for it."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Final, Literal
@@ -20,6 +18,8 @@ from .cluster_options import ClusterOptions
 from .exits import Failed
 from .running import first_welcome, run
 from .user_code import DEFAULT_DATABASE, import_named, machine_in
+lazy from ...sqlite.saving.plain_file import saved_rows
+lazy from ...sqlite.schema.scripts import Scripts
 
 SERVED: Final = "totora.cli.etcd.served_objects:served_objects"
 """The MODULE:NAME of the objects that `totora serve` and `totora etcd` run."""
@@ -72,10 +72,6 @@ def is_default_database(source: Path) -> bool:
     This is also true for the data of Django's service. The built-in service lacks Django's SQL functions, but can
     still replay that log, because their results are recorded in it.
     """
-    # These imports are local, because they need the module sqlite3, which some builds of Python lack.
-    from ...sqlite.saving.plain_file import saved_rows
-    from ...sqlite.schema.scripts import Scripts
-
     if not _is_of(DEFAULT_DATABASE, _catalog_in(source)):
         return False
     # The saved tables are checked too, because a user's subclass with its own `tables` may have the same calls.

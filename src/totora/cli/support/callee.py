@@ -1,7 +1,5 @@
 """`Callee`: a command or query that `totora call` can run, with the types of its arguments and its result."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from inspect import BoundArguments, Signature

@@ -1,7 +1,5 @@
 """Copies a running cluster to a backup, which may be a temporary file."""
 
-from __future__ import annotations
-
 import signal
 import sys
 import time

@@ -1,11 +1,9 @@
 """The options of every command that talks to a running cluster: which nodes, how to connect, how long to wait, how to print."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 from collections.abc import Callable
-from typing import Any, Concatenate, Final, ParamSpec
+from typing import Any, Concatenate, Final
 
 import click
 import msgspec
@@ -22,8 +20,6 @@ from .options import (
     security_options,
     timeout_option,
 )
-
-P = ParamSpec("P")
 
 SHORT_TIMEOUT_S: Final = 5.0
 """The longest timeout that ends before a lookup does while the first name server is down."""
@@ -77,7 +73,7 @@ def wait_for_dns(options: ClusterOptions) -> None:
         asyncio.run(wait_for_names(options.nodes.values()))
 
 
-def cluster_options(
+def cluster_options[**P](
     timeout_s: float = 5.0,
     timeout_help: str | None = "Timeout for each response.",
     *,

@@ -1,18 +1,16 @@
 """`destination`: checks an output path that the user has given, before the work of a command begins."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, Literal, TypeAlias, assert_never
+from typing import Final, Literal, assert_never
 
 from .exits import Failed
 
-Writing: TypeAlias = Literal["create", "replace", "update", "stream", "directory"]
+type Writing = Literal["create", "replace", "update", "stream", "directory"]
 """How a command writes to an output path, which decides what may exist there already.
 
 create: a complete file gets the name, which must be free.
@@ -72,7 +70,7 @@ def _status(name: str) -> os.stat_result | None:
     """
     try:
         return os.stat(name)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
 
 

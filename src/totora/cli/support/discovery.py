@@ -1,16 +1,10 @@
 """Checks the options of `totora node` that name the other nodes: a list of nodes, or names for discovery."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 import click
 
 from ...errors import ConfigurationError
 from ...types import Address, NodeId
-
-if TYPE_CHECKING:
-    from ...raft.api.discovery_names import Discovery
+lazy from ...raft.api.discovery_names import Discovery, id_of_host
 
 
 def listed(
@@ -54,8 +48,6 @@ def discovered(
         raise click.UsageError("--discover joins an existing cluster automatically: omit --join")
     if udp:
         raise click.UsageError("--discover needs tcp: omit --transport udp, or use --nodes")
-    from ...raft.api.discovery_names import Discovery, id_of_host
-
     try:
         discovery = Discovery(names, expect, advertise)
         discovery.own_address()

@@ -3,8 +3,6 @@
 After a failure, one line on stderr gives the reason. See `ctrl_c` for the commands that wrap another one.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

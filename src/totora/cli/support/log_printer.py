@@ -1,7 +1,5 @@
 """`LogPrinter`: prints the log of a node from a thread, so that a reader that stalls does not block the node."""
 
-from __future__ import annotations
-
 import logging
 import sys
 import time

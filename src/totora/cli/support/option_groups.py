@@ -1,7 +1,5 @@
 """`GroupedCommand`: a command whose help lists its options by task."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import click

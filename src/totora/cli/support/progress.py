@@ -1,7 +1,5 @@
 """`Progress`: shows on stderr how far a long command is."""
 
-from __future__ import annotations
-
 import sys
 import threading
 import time

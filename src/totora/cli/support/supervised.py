@@ -1,7 +1,5 @@
 """`--supervised`: tells a service manager by the exit code whether another start can help."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
@@ -13,6 +11,7 @@ from ...errors import ConfigurationError, RaftError
 from .exits import MISCONFIGURED, Failed, Misconfigured
 from .option_groups import GroupedCommand
 from .text import why
+lazy from ...raft.system.local_failures import is_locked, is_shortage
 
 OPTION: Final = "--supervised"
 
@@ -91,8 +90,6 @@ def _is_of_host(error: BaseException) -> bool:
 
     The errors that have led to it are not examined.
     """
-    from ...raft.system.local_failures import is_locked, is_shortage
-
     if isinstance(error, ImportError):
         return any(words in str(error).lower() for words in _SHORTAGES_OF_LOADER)
     return isinstance(error, MemoryError) or is_shortage(error) or is_locked(error)

@@ -1,7 +1,5 @@
 """Tells systemd that a service of `Type=notify` is ready, see sd_notify(3)."""
 
-from __future__ import annotations
-
 import logging
 import os
 import socket

@@ -1,7 +1,5 @@
 """Text for terminals and JSON: escapes control characters, formats counts and errors."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Imports the objects of the user, which the command line names as MODULE:NAME."""
 
-from __future__ import annotations
-
 import os
 import sys
 import traceback
@@ -22,7 +20,7 @@ DEFAULT_DATABASE: Final = "totora.sqlite.default:service"
 """The MODULE:NAME of the built-in service for an application that has only SQL connections."""
 
 _EXAMPLE: Final = "shop.state:service"
-_MISSING: Final = object()
+_MISSING = sentinel("_MISSING")
 
 objects_option = click.option(
     "--objects",

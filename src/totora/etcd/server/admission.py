@@ -1,7 +1,5 @@
 """`Admission`: starts requests so that their total size stays within a limit, and their responses find room."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable

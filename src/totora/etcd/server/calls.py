@@ -1,7 +1,5 @@
 """`Calls`: counts the calls of each method, their results and their durations."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from functools import partial

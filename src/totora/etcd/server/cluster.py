@@ -1,7 +1,5 @@
 """The service Maintenance: etcd's calls for operators, mapped to those of totora."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, Final
 
@@ -64,7 +62,7 @@ class Maintenance:
     async def _move_leader(self, request: bytes, _: User) -> Answer:
         try:
             await self._node.transfer(decode(MoveLeaderRequest, request).target_id)
-        except (TransferFailed, InvalidRequest):
+        except TransferFailed, InvalidRequest:
             raise EtcdError(Code.FAILED_PRECONDITION, "etcdserver: bad leader transferee") from None
         return Answer(0, b"")
 

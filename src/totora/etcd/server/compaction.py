@@ -1,7 +1,5 @@
 """Compacts the history regularly, as etcd's `--auto-compaction-retention` does."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import deque

@@ -5,19 +5,17 @@ same keys without these services, so both kinds of clients exclude each other. K
 of the caller.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Coroutine, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ...errors import NotAppended, OutcomeUnknown, RaftError
 from ..store import Answer
 from ..store.rights import ROOT
 from ..wire import elections, kv
-from ..wire.message import M, Message
+from ..wire.message import Message
 from ..wire.protobuf import decode, encode
 from ..wire.status import Code, EtcdError
 from .keys import Method
@@ -25,8 +23,6 @@ from .readiness import Readiness
 from .sender import User
 from .watching.changes import next_change
 from .watching.watches import Watches
-
-T = TypeVar("T")
 
 NAME_BYTES_MAX: Final = 4_096
 """The maximum size of the name of a lock or an election. Each waiting call keeps several copies of it."""
@@ -138,7 +134,7 @@ class Elections:
         try:
             own, is_first = await asyncio.shield(entering)
             return own.mod_revision if is_first else await self._wait(name, own, user), own
-        except (asyncio.CancelledError, EtcdError, RaftError):
+        except asyncio.CancelledError, EtcdError, RaftError:
             _ = self._in_background(self._withdraw(name, entering))
             raise
 
@@ -197,7 +193,7 @@ class Elections:
 
     # -- requests to the store
 
-    def _in_background(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def _in_background[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -208,7 +204,9 @@ class Elections:
     ) -> tuple[int, kv.TxnResponse]:
         return await self._call("Txn", kv.TxnRequest(conditions, operations), kv.TxnResponse, user)
 
-    async def _call(self, method: str, request: Message, kind: type[M], user: User) -> tuple[int, M]:
+    async def _call[M: Message](
+        self, method: str, request: Message, kind: type[M], user: User
+    ) -> tuple[int, M]:
         """Call a method of KV or Lease, and return the revision and the response. Raises EtcdError or RaftError."""
         outcome = self._keys[method](encode(request), user)
         answer = outcome if isinstance(outcome, Answer) else await outcome

@@ -1,7 +1,5 @@
 """The JSON gateway, and the addresses for versions, metrics and health checks."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncGenerator, Callable, Iterator

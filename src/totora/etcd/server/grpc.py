@@ -1,7 +1,5 @@
 """gRPC over HTTP/2 (https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md)."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import Final

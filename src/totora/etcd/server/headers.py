@@ -1,7 +1,5 @@
 """The header of responses: the cluster, the member, the revision of the store and the term."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from ...facade.node import Node

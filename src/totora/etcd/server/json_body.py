@@ -1,7 +1,5 @@
 """`JsonBody`: converts responses to JSON only as fast as the client reads them."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 

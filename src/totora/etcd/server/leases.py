@@ -1,7 +1,5 @@
 """Lease.LeaseTimeToLive: the remaining time of a lease, also in a cluster without writes."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...ports import Clock

@@ -1,7 +1,5 @@
 """`serve`: opens the port where clients of etcd's API reach a node."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncGenerator, Callable, Sequence
@@ -167,7 +165,7 @@ async def _announce(
             await services.readiness.catch_up()
             id = services.node.status().id
             await store.announce(id, name or f"node-{id}", urls())
-        except (RaftError, EtcdError):
+        except RaftError, EtcdError:
             await asyncio.sleep(RETRY_S)
         else:
             done()

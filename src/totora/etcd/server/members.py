@@ -4,8 +4,6 @@ etcd adds a voter at once, and its process may start much later. Here it is adde
 majority. The store records that it should vote, and it is promoted when it is there.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
@@ -21,7 +19,7 @@ from ..store import Answer, Store
 from ..store.answers import error
 from ..store.store import Announced
 from ..wire import cluster
-from ..wire.message import M, Message
+from ..wire.message import Message
 from ..wire.protobuf import decode, encode
 from ..wire.status import Code, EtcdError
 from .keys import Method
@@ -222,7 +220,7 @@ class Members:
             await self._node.members.change([Wanted(id, voter=True)], version=known.version)
 
 
-def _method(kind: type[M], answer: Callable[[M], Awaitable[Message]]) -> Method:
+def _method[M: Message](kind: type[M], answer: Callable[[M], Awaitable[Message]]) -> Method:
     async def call(request: bytes, _: User) -> Answer:
         # As in etcd, the header of these responses contains no revision.
         return Answer(0, encode(await answer(decode(kind, request))))

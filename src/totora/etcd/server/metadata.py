@@ -3,8 +3,6 @@
 Some clients send a value twice, which HTTP joins with a comma. The first one counts.
 """
 
-from __future__ import annotations
-
 from ...http.exchange import Request
 
 

@@ -1,7 +1,5 @@
 """The methods of etcd's API: the right that each requires, their messages, and their addresses for gRPC and JSON."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import Enum, auto
 from typing import Final, NamedTuple

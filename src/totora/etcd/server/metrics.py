@@ -1,7 +1,5 @@
 """The metrics of a member and of its process, under the names that etcd's dashboards and alerts use."""
 
-from __future__ import annotations
-
 import mmap
 import os
 import sys

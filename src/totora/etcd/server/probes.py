@@ -1,11 +1,9 @@
 """The health checks of etcd 3.6: `/health`, `/livez`, `/readyz`, and gRPC's health service. They need no user."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -31,9 +29,9 @@ class Report(NamedTuple):
     body: bytes
 
 
-Query: TypeAlias = Mapping[str, list[str]]
-Probe: TypeAlias = Callable[[Query], Awaitable[Report]]
-Check: TypeAlias = Callable[[], Awaitable[str | None]]
+Query = Mapping[str, list[str]]
+Probe = Callable[[Query], Awaitable[Report]]
+Check = Callable[[], Awaitable[str | None]]
 """A health check, which returns or raises the problem that it finds, and otherwise returns None."""
 
 

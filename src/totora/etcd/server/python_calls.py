@@ -1,7 +1,5 @@
 """`PythonCalls`: sends the requests of `Etcd` in call order, with the size limits of gRPC and JSON."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """`Quota`: the alarm NOSPACE of one member, and the warning before it."""
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

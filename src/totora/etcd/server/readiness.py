@@ -1,10 +1,8 @@
 """`Readiness`: whether this member may answer from its own state, and when its streams must end."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from ...errors import NodeStopped, RaftError
 from ...facade.node import Node
@@ -15,7 +13,7 @@ from ..wire.status import Code, EtcdError
 from .metadata import requires_leader
 from .shared_task import SharedTask
 
-End: TypeAlias = Callable[[EtcdError], None]
+End = Callable[[EtcdError], None]
 """Ends a stream with an error."""
 
 STATUS_AGE_S: Final = 0.1
@@ -155,7 +153,7 @@ class Readiness:
             try:
                 if self._streams or not self.is_serving:
                     await self._read(NO_LEADER_S)
-            except (RaftError, EtcdError):
+            except RaftError, EtcdError:
                 self._end_streams(self._now_s() - healthy_at_s)
             else:
                 healthy_at_s = self._now_s()

@@ -1,7 +1,5 @@
 """Translates errors of totora into errors of etcd's API."""
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

@@ -4,15 +4,13 @@ The size of a result is not known in advance. So a request first reserves little
 store changes nothing and answers with the size, and the request is sent again when that much is free.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import sys
 from collections.abc import Awaitable, Callable, Generator
 from contextvars import ContextVar
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Final, NamedTuple
 
 from ...errors import NodeStopped, Overloaded
 from ...http.buffers import LARGE_BYTES, Account
@@ -25,9 +23,7 @@ from ..store.limits import KEY_READS_MAX, RESERVE_MORE, SMALL_BYTES, with_limits
 from ..wire.status import Code, EtcdError
 from .admission import Admission
 
-T = TypeVar("T")
-
-Outcome: TypeAlias = Answer | Awaitable[Answer]
+Outcome = Answer | Awaitable[Answer]
 
 REQUEST_BYTES_MAX: Final = 3 << 19
 """The limit of etcd for a request: 1.5 MiB."""
@@ -48,9 +44,9 @@ It also fails that way if it waits for memory longer than `WAIT_S`.
 CLIENT: Final[ContextVar[Account | None]] = ContextVar("client", default=None)
 """The connection that gets the results of the current task, or None if this process gets them."""
 
-Deliver: TypeAlias = Callable[[Answer | Exception], None]
+type Deliver = Callable[[Answer | Exception], None]
 
-_Send: TypeAlias = Callable[[bytes], Awaitable[Answer]]
+type _Send = Callable[[bytes], Awaitable[Answer]]
 """Passes an encoded request to a method of the store."""
 
 
@@ -288,14 +284,14 @@ def _call_after(iterations: int, function: Callable[[], None]) -> None:
         function()
 
 
-def when_done(work: Awaitable[T], deliver: Callable[[T | Exception], None]) -> asyncio.Future[T]:
+def when_done[T](work: Awaitable[T], deliver: Callable[[T | Exception], None]) -> asyncio.Future[T]:
     """Pass the result or the error of a future or coroutine to `deliver`."""
     future = work if isinstance(work, asyncio.Future) else asyncio.ensure_future(work)
     future.add_done_callback(partial(_pass_outcome, deliver))
     return future
 
 
-def _pass_outcome(deliver: Callable[[T | Exception], None], future: asyncio.Future[T]) -> None:
+def _pass_outcome[T](deliver: Callable[[T | Exception], None], future: asyncio.Future[T]) -> None:
     if future.cancelled():
         deliver(NodeStopped(None))
     elif (error := future.exception()) is None:

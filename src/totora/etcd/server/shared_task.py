@@ -1,7 +1,5 @@
 """`SharedTask`: work that thousands of calls wait for."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """`send_all`: sends the responses of a call that has many, as fast as its client reads them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing

@@ -1,7 +1,5 @@
 """`Export`: the content of a store at one moment, as the buckets of a snapshot of etcd."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from operator import attrgetter, itemgetter
 from typing import Final

@@ -7,8 +7,6 @@
 A branch or a leaf may continue on the following pages. A snapshot ends with the SHA-256 digest of all pages.
 """
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import Final
 

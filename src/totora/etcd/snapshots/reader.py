@@ -1,7 +1,5 @@
 """Reads the buckets of a snapshot of etcd. No page is visited twice, so a damaged file cannot cause an endless loop."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from hashlib import sha256
 from typing import Final, NamedTuple

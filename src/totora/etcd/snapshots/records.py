@@ -1,7 +1,5 @@
 """What etcd stores in the buckets of its database."""
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import Annotated, Final
 

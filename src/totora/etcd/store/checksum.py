@@ -1,7 +1,5 @@
 """Checksums of all keys. They are computed in steps, so that a node can do other work in between."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 from zlib import crc32

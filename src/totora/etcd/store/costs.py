@@ -3,12 +3,10 @@
 Nothing is changed or copied.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Iterable, Iterator
 from itertools import islice
-from typing import Final, TypeAlias
+from typing import Final
 
 from ...state.machine.steps import Steps, sort, total
 from ..wire.kv import (
@@ -26,7 +24,7 @@ from .ranges import Ranges, bounds
 from .reading import read_limit, select, size_of, versions_in
 from .transactions import operations
 
-Action: TypeAlias = RangeRequest | PutRequest | DeleteRangeRequest
+Action = RangeRequest | PutRequest | DeleteRangeRequest
 """An operation of a transaction other than a nested transaction: a put, a deletion or a read of a range."""
 
 EXAMINED_MAX: Final = 2_000_000

@@ -1,7 +1,5 @@
 """Decodes a large transaction in steps, one operation at a time."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import field

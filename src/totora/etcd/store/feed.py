@@ -1,7 +1,5 @@
 """The changes of the store for the watches of this process."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 
 from .answers import revision_compacted, revision_future

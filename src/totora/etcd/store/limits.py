@@ -4,8 +4,6 @@ A request begins with its limits, so all replicas decide the same, whatever thei
 protobuf field with an unused number.
 """
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Ranges of keys, and sets of them. Keys are text in the encoding Latin-1, which has the order of the bytes."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from typing import Final

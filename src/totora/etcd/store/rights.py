@@ -1,7 +1,5 @@
 """Users, their roles, and what they may do."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Annotated, Final
 

@@ -1,7 +1,5 @@
 """The state of the store, as its components see it. Snapshots contain the attributes of `Store` alone."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 import msgspec

@@ -1,7 +1,5 @@
 """Executes requests about users and roles. Each function takes the rights and a request."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

@@ -1,7 +1,5 @@
 """Versions of keys. Each contains its key-value pair in the encoding of the API, so that responses only join bytes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import lru_cache
 

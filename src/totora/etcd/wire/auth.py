@@ -1,7 +1,5 @@
 """Messages about users and roles: the service Auth."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """Messages about the cluster: the services Cluster and Maintenance."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """Messages of the services Lock and Election."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from .kv import KeyValue, ResponseHeader

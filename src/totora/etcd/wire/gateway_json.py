@@ -4,21 +4,19 @@ Bytes are Base64 text, 64-bit numbers are text, and enumeration values are names
 left out. Requests may also contain 64-bit numbers and enumeration values as numbers, and field names in camel case.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from base64 import b64decode, b64encode
 from binascii import Error
 from collections.abc import Iterator
 from functools import cache
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 from msgspec.structs import astuple
 
 from .kv import Compare, RequestOp, WatchRequest
-from .message import Field, InvalidMessage, Kind, M, Message, fields_of
+from .message import Field, InvalidMessage, Kind, Message, fields_of
 from .protobuf import DEPTH_MAX
 
 STREAM_REQUESTS_MAX: Final = 1_024
@@ -62,7 +60,7 @@ def _plain(kind: Kind, value: Any) -> Any:
             return value
 
 
-def from_json(kind: type[M], data: bytes) -> M:
+def from_json[M: Message](kind: type[M], data: bytes) -> M:
     """Decode a message.
 
     Unknown fields are ignored, and empty data is a message without fields. Raises InvalidMessage for invalid data.
@@ -76,7 +74,7 @@ def from_json(kind: type[M], data: bytes) -> M:
     return _message(kind, value, "the request", DEPTH_MAX)
 
 
-def requests_from_json(kind: type[M], body: bytes, *, is_stream: bool) -> list[M]:
+def requests_from_json[M: Message](kind: type[M], body: bytes, *, is_stream: bool) -> list[M]:
     """Decode the requests in the body of a call. Raises InvalidMessage if one is invalid.
 
     is_stream: the body may contain several requests.
@@ -120,7 +118,7 @@ def _check_one_of(message: Message) -> None:
                 _check_one_of(inner)
 
 
-def _message(kind: type[M], value: Any, label: str, depth: int) -> M:
+def _message[M: Message](kind: type[M], value: Any, label: str, depth: int) -> M:
     if type(value) is not dict:
         raise InvalidMessage(f"{label} must be an object")
     if depth <= 0:
@@ -166,10 +164,7 @@ def _value(field: Field, value: Any, depth: int) -> Any:
             return _number(field, value)
 
 
-T = TypeVar("T")
-
-
-def _of_type(label: str, value: Any, kind: type[T], type_name: str) -> T:
+def _of_type[T](label: str, value: Any, kind: type[T], type_name: str) -> T:
     if type(value) is not kind:
         raise InvalidMessage(f"{label} must be {type_name}")
     return value
@@ -181,7 +176,7 @@ def _bytes(label: str, value: Any) -> bytes:
     text = text.replace("-", "+").replace("_", "/")
     try:
         return b64decode(text + "=" * (-len(text) % 4), validate=True)
-    except (Error, ValueError):
+    except Error, ValueError:
         raise InvalidMessage(f"{label} is not valid Base64") from None
 
 

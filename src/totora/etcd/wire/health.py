@@ -1,7 +1,5 @@
 """Messages of gRPC's health service (https://github.com/grpc/grpc/blob/master/doc/health-checking.md)."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """Messages about keys: the services KV, Watch and Lease."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Annotated
 

@@ -9,12 +9,10 @@ An annotation contains the number of the field, and its name in the definition i
 the type checkers, protobuf (`protobuf`) and JSON (`gateway_json`).
 """
 
-from __future__ import annotations
-
 from enum import Enum, IntEnum
 from functools import cache
 from types import UnionType
-from typing import Annotated, Any, Final, NamedTuple, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, NamedTuple, Union, get_args, get_origin, get_type_hints
 
 import msgspec
 
@@ -24,9 +22,6 @@ class Message(msgspec.Struct):
 
     A value of None means that the field is absent. Only messages and members of a `oneof` have this default.
     """
-
-
-M = TypeVar("M", bound=Message)
 
 
 class InvalidMessage(ValueError):

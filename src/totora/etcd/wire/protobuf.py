@@ -4,15 +4,13 @@ A protobuf package in the user's process could conflict with the version that an
 own codec.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import cache
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec.structs import astuple
 
-from .message import Field, InvalidMessage, Kind, M, Message, fields_of
+from .message import Field, InvalidMessage, Kind, Message, fields_of
 
 DEPTH_MAX: Final = 32
 """Maximum number of messages within each other. Transactions can be nested."""
@@ -59,7 +57,7 @@ def encode(message: Message) -> bytes:
     return b"".join(parts)
 
 
-_Write: TypeAlias = tuple[bytes, Callable[[Any], bytes] | None, bool, bool]
+_Write = tuple[bytes, Callable[[Any], bytes] | None, bool, bool]
 """How to encode a field: its tag (the number and the wire type), a function that encodes its value, whether it is
 repeated with a tag for each value, and whether None means that it is absent. None as the function: the value is bytes.
 """
@@ -110,7 +108,7 @@ _WITH_LENGTH: Final = frozenset(_TAILS)
 # -- decoding
 
 
-def decode(kind: type[M], data: bytes, depth: int = DEPTH_MAX) -> M:
+def decode[M: Message](kind: type[M], data: bytes, depth: int = DEPTH_MAX) -> M:
     """Decode a message. Unknown fields are ignored. Raises InvalidMessage for malformed data.
 
     depth: the number of messages that may be within each other.
@@ -204,8 +202,8 @@ def _long_varint(data: bytes | memoryview, at: int) -> tuple[int, int]:
     raise InvalidMessage("a number has more than ten bytes")
 
 
-_Convert: TypeAlias = Callable[[Any, int], Any]
-_Read: TypeAlias = tuple[str, _Convert | None, bool]
+_Convert = Callable[[Any, int], Any]
+_Read = tuple[str, _Convert | None, bool]
 """How to decode a field: its name, a function that converts its value if that is needed, and whether it is repeated."""
 
 

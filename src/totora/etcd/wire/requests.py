@@ -1,12 +1,10 @@
 """Decodes requests. The server reads some of them before the store executes them, so small ones are cached."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Final, cast
 
 from .kv import RangeRequest, TxnRequest
-from .message import M, Message
+from .message import Message
 from .protobuf import decode
 
 KEPT_MAX: Final = 128
@@ -16,7 +14,7 @@ KEPT_BYTES_MAX: Final = 4_096
 _READ_TWICE: Final = frozenset((RangeRequest, TxnRequest))
 
 
-def decode_request(kind: type[M], data: bytes) -> M:
+def decode_request[M: Message](kind: type[M], data: bytes) -> M:
     """Decode a request, or raise InvalidMessage if it is malformed.
 
     The result may be cached, so callers must not change it.

@@ -1,7 +1,5 @@
 """Status codes of gRPC, and the errors of etcd's API. Clients compare the texts, so they are those of etcd."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Final
 

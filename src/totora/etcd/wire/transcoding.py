@@ -1,7 +1,5 @@
 """Converts encoded responses to JSON. A large one is decoded in portions, which need little memory."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Iterator
 from typing import Final

@@ -5,18 +5,16 @@ since Python 3.14, a child gets the environment that its parent had when it star
 module, a test's child could use the node of an earlier test, or the real cluster.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from multiprocessing import current_process
-from typing import Final, TypeAlias
+from typing import Final
 
 from ...environment import DEV_NODES, LOCAL_DATA
 
 _NAMES: Final = (DEV_NODES, LOCAL_DATA)
 
-_Values: TypeAlias = dict[str, str | None]
+_Values = dict[str, str | None]
 
 
 class _TestVariables:

@@ -1,23 +1,20 @@
 """What a `Service` needs of a `Plugin`, beyond what its client does."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from datetime import timedelta
 from pkgutil import resolve_name
-from typing import TYPE_CHECKING, Protocol, cast
+from typing import Protocol, cast
 
 from ...ports import Ports
 from ...state.machine.listing import Listed
 from ...state.machine.plugin import Plugin
 from ...state.machine.signature import Described
 from ...state.methods.binding import Relay
+lazy from ...raft.system.breakpoints import Breakpoints
+lazy from ..node import Node
 
 # These imports are only for type checkers, so that a client process does not load the server's modules.
-if TYPE_CHECKING:
-    from ...raft.system.breakpoints import Breakpoints
-    from ..node import Node
 
 
 class ServiceObjects(Protocol):

@@ -1,12 +1,10 @@
 """`Callers`: the callers whose entries or commands share a `RequestGroup`, each with its own outcome."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
 from threading import get_ident
-from typing import Any, Final, Generic, TypeAlias, TypeVar
+from typing import Any, Final
 
 from ...errors import RaftError
 from ...ports import Clock
@@ -16,12 +14,10 @@ from ..session.proposals import SAME_DEADLINE_NS
 from .backend import Deliver
 from .futures import own_copy
 
-T = TypeVar("T")
-
-Wake: TypeAlias = Callable[[list[Any], Sequence[Any] | RaftError], None]
+type Wake = Callable[[list[Any], Sequence[Any] | RaftError], None]
 """A function that wakes callers. It gets some of `Callers.receivers`, and a result for each or one error for all."""
 
-Committed: TypeAlias = Callable[[Sequence[T], Appended, int, Deliver], None]
+type Committed[T] = Callable[[Sequence[T], Appended, int, Deliver], None]
 """A callback for committed entries.
 
 It gets them, their place in the log, their deadline, and the function that takes their results.
@@ -31,7 +27,7 @@ WAKE_MAX: Final = 256
 """The maximum number of callers of one group that are woken in one iteration of the event loop."""
 
 
-class Callers(Generic[T]):
+class Callers[T]:
     """The callers of one group of entries or commands, which were sent in one iteration of the event loop.
 
     timeout_s: the timeout that all these calls have.

@@ -1,17 +1,13 @@
 """Recognizes a statement that calls a method of totora and discards the result, so that the call would do nothing."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Sequence
 from inspect import getattr_static
 from types import FrameType, MethodType
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from ...errors import ConfigurationError
 from .bytecode import discarded_calls
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 def discards_call(frame: FrameType, name: str) -> bool:
@@ -60,7 +56,7 @@ class _NoStatement:
         return MethodType(self._function, owner)
 
 
-def no_statement(function: F) -> F:
+def no_statement[F: Callable[..., Any]](function: F) -> F:
     """Decorate a coroutine method so that a statement which calls it without `await` raises ConfigurationError.
 
     This is for the methods of a `Wrapper`.

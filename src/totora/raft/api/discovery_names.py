@@ -1,12 +1,10 @@
 """`Discovery`: how a node finds the others by DNS names, and its own ID by its hostname."""
 
-from __future__ import annotations
-
 import re
 import socket
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from ...class_names import encoded_as
 from ...config import check_member
@@ -17,7 +15,7 @@ from ..system.resolving import is_name, look_up
 
 NAMES_MAX: Final = 2 * MEMBERS_MAX
 
-Resolve: TypeAlias = Callable[[Address], Awaitable[Sequence[Address]]]
+type Resolve = Callable[[Address], Awaitable[Sequence[Address]]]
 """A function that returns all addresses for a name and a port, or raises OSError."""
 
 
@@ -80,7 +78,7 @@ class Discovery:
 def _listed(names: Iterable[Any]) -> list[Address]:
     try:
         return [(host, port) for host, port in names]
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise ConfigurationError(f"names are pairs of a name and a port, not {names!r}") from None
 
 

@@ -1,7 +1,5 @@
 """`Flag`: something that happens once on a node, and for which any thread, greenlet or event loop can wait."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable

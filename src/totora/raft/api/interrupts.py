@@ -4,8 +4,6 @@ Encoders and decoders run code of the user, so they report every exception as a 
 hide an alarm or a time limit from the caller.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Finds on the stack what has called totora: a line of the user's program, or a state machine."""
 
-from __future__ import annotations
-
 import sys
 import warnings
 from types import FrameType

@@ -4,8 +4,6 @@ An owner does not refer to its thread or task. A task that has failed refers to 
 of the lease from being collected.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

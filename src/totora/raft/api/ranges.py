@@ -3,12 +3,10 @@
 index_range -> Readers -> Ranges -> confirmed at one moment -> batches -> the entries of each range
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Sequence
-from typing import Final, Generic, TypeAlias, TypeVar
+from typing import Final
 
 from ...errors import Compacted, DecodeFailed, RaftError
 from ...schema.entry_types import READERS_FIRST
@@ -17,8 +15,6 @@ from ..core.batch import Batch, Kind
 from ..core.skipping import require_reached
 from ..session.requests import LINEARIZABLE, Level
 from ..wire.entries import EntryCodec
-
-T = TypeVar("T")
 
 RANGES_MAX: Final = 1_024
 """The maximum number of ranges of the log that are read together in one request."""
@@ -29,7 +25,7 @@ WAKE_MIN: Final = 32
 Their next requests are then already on their way while the others are woken.
 """
 
-ResolveRanges: TypeAlias = Callable[[int, int, Sequence[Batch] | RaftError], None]
+type ResolveRanges = Callable[[int, int, Sequence[Batch] | RaftError], None]
 """A callback for the outcome of some ranges of a `RangeGroup`.
 
 It gets the position of the first range in the group, the position after the last one, and either the batches with all
@@ -86,7 +82,7 @@ def undecodable(index: LogIndex, error: ValueError) -> DecodeFailed:
     return DecodeFailed(index, f"{error}; {READERS_FIRST}")
 
 
-def entries_of(
+def entries_of[T](
     codec: EntryCodec[T], batches: Iterable[Batch], start: LogIndex, end: LogIndex
 ) -> list[Entry[T]]:
     """Decode the users' entries in `batches`, from `start` to `end` inclusive.
@@ -109,7 +105,7 @@ def entries_of(
     return entries
 
 
-class Readers(Generic[T]):
+class Readers[T]:
     """The callers that wait for the ranges of one `RangeGroup`."""
 
     __slots__ = ("_codec", "answers", "bounds", "group", "timeout_s")

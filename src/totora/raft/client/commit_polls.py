@@ -1,7 +1,5 @@
 """`CommitPolls`: asks the node for new commits, while callers wait for one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

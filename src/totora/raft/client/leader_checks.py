@@ -1,7 +1,5 @@
 """`LeaderChecks`: when a client asks its node who leads, to connect to that node instead."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...types import NodeStatus, Term

@@ -4,8 +4,6 @@ Earlier answers do not prove that the next call is harmless. But an error would 
 its caller would send it to the next one itself.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 QUERIES_MAX: Final = 4_096

@@ -41,8 +41,6 @@ No much shorter design is known that keeps these promises, so correct faults her
 `tests/promises/test_waiting.py` tests each way to wait under each fault, and `tests/promises/test_waiting_limits.py` the times.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...types import FAR_NS

@@ -22,8 +22,6 @@ truncations always start at the beginning of a batch. The header, version 1, has
 The body contains `count` lengths (4 bytes each), followed by the encoded entries.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Iterator, Sequence

@@ -8,8 +8,6 @@ Steps that a change does not need are skipped. Adding a learner, moving members 
 or a demotion begins with the joint configuration. The functions in this module have no side effects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final
 

@@ -8,8 +8,6 @@ The duration of a lease is in the log, and is the same for all members (`Configu
 docs/design/reads.md explains why a read with a lease is never stale.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...types import NodeId, Term

@@ -4,8 +4,6 @@ During a membership change there are two sets of voters, the new one and the old
 (joint consensus, section 6). At other times the old set is empty and does not count.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 
 from ...types import LogIndex, NodeId

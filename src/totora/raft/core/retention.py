@@ -6,8 +6,6 @@ with `keep_until_trimmed`, if the program has trimmed the entries up to it. A se
 followers. So they get all entries that it keeps itself.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...config import Settings

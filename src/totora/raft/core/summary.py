@@ -4,13 +4,11 @@ The summary is computed from the batches, in order. Batches that are not known t
 it, and sends copies to the write-ahead log, which stores one in the footer of each segment.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from itertools import takewhile
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -49,7 +47,7 @@ class Snapshot(msgspec.Struct, frozen=True, array_like=True):
     digest: bytes
 
 
-Run: TypeAlias = tuple[int, LogIndex, int, Term]
+Run = tuple[int, LogIndex, int, Term]
 """The position of one batch of a session: (sequence, first_index, count, term)."""
 
 
@@ -104,7 +102,7 @@ class Session:
         return None
 
 
-Forgotten: TypeAlias = tuple[LogIndex, list[Session]]
+type Forgotten = tuple[LogIndex, list[Session]]
 """What is needed to undo the deletion of sessions: the former `SessionTable.horizon`, and the deleted sessions."""
 
 

@@ -1,7 +1,5 @@
 """`ClientBuffers`: limits the memory for incomplete requests and unread responses of all clients of a node."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`Probe`: asks the node at an address to identify itself."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from ...errors import ProtocolError

@@ -1,7 +1,5 @@
 """`DirectoryWatch`: checks regularly that the files of a running node still exist."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

@@ -5,10 +5,7 @@
 A failure or a stop can lead from each phase directly to `Closing`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
-from typing import TypeAlias
 
 from .requests.salvage import Salvage
 
@@ -52,4 +49,4 @@ class Closing:
     cause: BaseException | None
 
 
-Phase: TypeAlias = Opening | Verifying | Serving | HandingOver | Salvaging | Closing
+type Phase = Opening | Verifying | Serving | HandingOver | Salvaging | Closing

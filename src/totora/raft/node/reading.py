@@ -2,12 +2,10 @@
 leader, then loads them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from ...config import RANGE_BYTES_MAX
 from ...errors import Compacted, OutOfRange, Overloaded, RaftError, RangeTooLarge, StorageError, Unavailable
@@ -37,7 +35,7 @@ AGAIN_NS: Final = 100_000_000
 DESCRIPTOR_TIMEOUT_NS: Final = 5_000_000_000
 """How long a request may wait for a file descriptor. Reads of the node itself wait without a limit."""
 
-Loaded: TypeAlias = Callable[[list[Batch] | RaftError], None]
+Loaded = Callable[[list[Batch] | RaftError], None]
 
 
 class _Found:
@@ -231,10 +229,10 @@ class LogReader:
                 raise outcome
 
 
-Answered: TypeAlias = Callable[[int, Sequence[Batch] | RaftError], None]
+type Answered = Callable[[int, Sequence[Batch] | RaftError], None]
 """A callback that gets a number of ranges, counted from the first requested one, and their batches or their error."""
 
-Confirm: TypeAlias = Callable[[int, Callable[[LogIndex | RaftError], None], Level], None]
+type Confirm = Callable[[int, Callable[[LogIndex | RaftError], None], Level], None]
 
 
 class RangeReads:

@@ -4,8 +4,6 @@ The methods of a connection always run on the event loop that has accepted it, b
 thread-safe.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

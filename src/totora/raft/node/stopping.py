@@ -4,8 +4,6 @@ A program often ends by cancelling the task that owns its node, and `asyncio.run
 ended the stop, the node would save no checkpoint, and the next release would execute acknowledged commands again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Final

@@ -5,8 +5,6 @@ arrive during a write of the leader could not be written yet anyway, so they wai
 which would add a round trip.
 """
 
-from __future__ import annotations
-
 from typing import Final, Protocol
 
 from ...types import FAR_NS

@@ -10,11 +10,9 @@ rules:
 * a node that knows a cluster, or a list, does not vote any more.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import Final, NoReturn, TypeAlias
+from typing import Final, NoReturn
 
 from ...config import checked_nodes
 from ...errors import ConfigurationError
@@ -57,7 +55,7 @@ class Join:
     why: str
 
 
-Step: TypeAlias = Wait | Promise | Begin | Join
+Step = Wait | Promise | Begin | Join
 
 
 class Bootstrap:

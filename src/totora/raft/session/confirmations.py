@@ -3,8 +3,6 @@
 Clients that read at the leader do not confirm the state of their own node.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

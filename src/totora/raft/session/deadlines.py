@@ -1,17 +1,13 @@
 """Deadlines by key, in the order of their times."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable, Iterator, MutableMapping
 from heapq import merge
-from typing import Generic, Self, TypeVar
+from typing import Self
 
 from .sorted_keys import SortedKeys
 
-K = TypeVar("K", int, str)
 
-
-class Deadlines(Generic[K]):
+class Deadlines[K: (int, str)]:
     """A priority queue of deadlines by key. The caller chooses the clock, such as the age of the log.
 
     ends: the deadlines by key. This mapping may be part of the caller's state, and is changed in place.

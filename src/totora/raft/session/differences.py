@@ -1,7 +1,5 @@
 """Sentences about differences between replicas, which nodes and the status of a cluster share."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...types import NodeId

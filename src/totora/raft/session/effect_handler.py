@@ -1,7 +1,5 @@
 """`EffectHandler`: what the engine requests from its owner, for example a node on asyncio or the simulator."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

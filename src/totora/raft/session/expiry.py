@@ -2,8 +2,6 @@
 deadline.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

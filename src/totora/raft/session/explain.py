@@ -1,7 +1,5 @@
 """Sentences for users: why there is no leader, or why nothing is committed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from typing import Final

@@ -6,8 +6,6 @@ whole timeout, because with only the rest of theirs, the oldest request of a ste
 round trip, and all would fail in a cluster that has recovered. Each error so comes after 0.5 to 1.5 timeouts.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from itertools import repeat

@@ -5,18 +5,13 @@ Everything that arrives while a group is being written is part of the next one. 
 there is nothing to tune.
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from collections import deque
-from typing import Generic, TypeVar
 
 import msgspec
 
 from ...types import LogIndex, Term
 from ..core.effects import Persist, Send, WriteToken
-
-K = TypeVar("K")
 
 
 class Scheduler:
@@ -77,7 +72,7 @@ class Scheduler:
         return self._durable, released
 
 
-class _Waiting(msgspec.Struct, Generic[K], order=True):
+class _Waiting[K](msgspec.Struct, order=True):
     last_index: LogIndex
     number: int
     term: Term
@@ -85,7 +80,7 @@ class _Waiting(msgspec.Struct, Generic[K], order=True):
     key: K
 
 
-class CommitTracker(Generic[K]):
+class CommitTracker[K]:
     """Proposals that wait for their commit. The core limits how many there can be."""
 
     def __init__(self) -> None:

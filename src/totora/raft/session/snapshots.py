@@ -7,8 +7,6 @@ The receiver requests only what it can write, so no queue grows. After a broken 
 another node that has the same file.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Set
 from dataclasses import dataclass

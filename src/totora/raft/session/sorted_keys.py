@@ -1,11 +1,9 @@
 """Keys in sorted order, for range queries. They are in short lists, so no change moves many of them."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Iterator
 from itertools import chain
-from typing import Any, Final, Generic, Protocol, Self, TypeVar
+from typing import Any, Final, Protocol, Self
 
 CHUNK_MAX: Final = 1_024
 
@@ -14,10 +12,7 @@ class _Comparable(Protocol):
     def __lt__(self, other: Any, /) -> bool: ...
 
 
-K = TypeVar("K", bound=_Comparable)
-
-
-class SortedKeys(Generic[K]):
+class SortedKeys[K: _Comparable]:
     """A set that can be read in order. It must not change during an iteration.
 
     A chunk is a tuple until it changes, because the garbage collector stops visiting the numbers and texts in a tuple.

@@ -7,11 +7,9 @@
 All have the format of a snapshot, with an empty summary. Their first part is a `Label`. Earlier releases ignore them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -24,8 +22,6 @@ from ..core.summary import LogSummary, Snapshot
 from .room import Removable
 from .segment import named
 from .snapshots import SnapshotFiles, SnapshotWriter, index_of
-
-T = TypeVar("T")
 
 _NO_SUMMARY: Final = LogSummary(Configuration.unknown()).encode()
 
@@ -67,7 +63,7 @@ class Labelled(NamedTuple):
     label: Label
 
 
-def state_of(parts: Iterator[T]) -> Iterator[T]:
+def state_of[T](parts: Iterator[T]) -> Iterator[T]:
     """Return the parts of a checkpoint without the first, which has its metadata (`Label`).
 
     The remaining parts are the same as in a snapshot.

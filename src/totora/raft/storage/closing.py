@@ -4,8 +4,6 @@ It is written at a clean stop if the segment has many entries. It is only a cach
 and is ignored if it is damaged or if anything was written to the segment afterwards.
 """
 
-from __future__ import annotations
-
 import zlib
 from contextlib import closing, suppress
 from typing import Final
@@ -71,7 +69,7 @@ def read_closed(disk: Disk, header: SegmentHeader) -> tuple[Closed, int, bytes] 
             if _has_records(file, header, closed.end):
                 return None
             return closed, start, file.pread(closed.end - start, start)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 

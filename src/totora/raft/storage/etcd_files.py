@@ -1,7 +1,5 @@
 """Recognises the files of etcd, so that they are neither changed nor reported as damaged."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Reads verified batches from the segments of a log, and searches them for damage."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Generator, Iterator

@@ -15,8 +15,6 @@ protects the rest. So the checksum of each byte is computed only once. Numbers a
 on files.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from enum import IntEnum

@@ -8,13 +8,11 @@ A snapshot replaces the log up to its last entry, so earlier entries may be miss
 or contains a different one there, the log begins again after the snapshot.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
-from typing import Final, TypeAlias
+from typing import Final
 
 from ...config import Threshold, default_threshold
 from ...errors import ConfigurationError, ProtocolError, StorageError
@@ -50,9 +48,9 @@ TAIL_BYTES_MAX: Final = 4 << 20
 SETTLE_BATCHES: Final = 1_024
 """The number of batches after which recovery frees the data for reverting committed ones, to limit its memory."""
 
-Scan: TypeAlias = list[tuple[Record, Batch | None]]
+Scan = list[tuple[Record, Batch | None]]
 
-Kept: TypeAlias = tuple[Snapshot, LogSummary]
+Kept = tuple[Snapshot, LogSummary]
 """The newest valid snapshot, and the summary of the log up to its last entry. The summary must not be changed."""
 
 

@@ -10,8 +10,6 @@ Earlier releases kept removed segments as the reserve, so the file may contain o
 segment has its own salt.
 """
 
-from __future__ import annotations
-
 import errno
 from contextlib import AbstractContextManager, suppress
 from typing import Final

@@ -5,8 +5,6 @@ tables. The file has the format of `IDENTITY`, and is written once the node has 
 So a first start with the wrong release does not lock out the right one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

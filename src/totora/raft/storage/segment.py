@@ -12,8 +12,6 @@ segment. Entries in the predecessor from that index on are truncated. Files that
 predecessor is missing, the log begins after it, provided that a snapshot replaces the earlier entries.
 """
 
-from __future__ import annotations
-
 import errno
 import struct
 import zlib

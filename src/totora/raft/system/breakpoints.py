@@ -3,8 +3,6 @@
 Timeouts, time limits and leases all follow the `Clock` port, so none of them needs to know about debuggers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import mmap
 import os
@@ -91,7 +89,7 @@ def dev_ports(real: Callable[[], Ports]) -> Ports:
     """
     try:
         breakpoints = _shared_in(os.environ.get(DEV_CLOCK, ""), this_process())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return real()
     return breakpoints.ports(real)
 

@@ -2,8 +2,6 @@
 (docs/appendix/design/execution.md#slow-calls).
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 The `ssl` module does that only for the certificate of the other side.
 """
 
-from __future__ import annotations
-
 import calendar
 import re
 from base64 import b64decode
@@ -74,7 +72,7 @@ def read_certificate(der: bytes) -> Certificate | None:
         begins_s, ends_s = (_seconds(*each) for each in _values(validity))
         key_ids = _key_ids(dict(fields).get(_EXTENSIONS))
         return Certificate(_common_name(subject), subject, issuer, begins_s, ends_s, *key_ids, key, der)
-    except (ValueError, IndexError, StopIteration):
+    except ValueError, IndexError, StopIteration:
         return None
 
 

@@ -1,7 +1,5 @@
 """`LoopClock`: monotonic time that includes the sleep of the host, and callbacks of one event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

@@ -4,8 +4,6 @@ asyncio would give them a copy of those of the caller that happens to start them
 and with it the handle of a lease, which would then be renewed for ever.
 """
 
-from __future__ import annotations
-
 from contextvars import Context, ContextVar, copy_context
 from typing import Any, Final
 

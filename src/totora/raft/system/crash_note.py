@@ -1,7 +1,5 @@
 """`FileNote`: a small file whose content outlives the process."""
 
-from __future__ import annotations
-
 import os
 import weakref
 from typing import Any, Final

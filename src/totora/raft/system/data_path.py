@@ -1,7 +1,5 @@
 """Refuses a path for a node's data with which the node would forget its writes, or ignore those that it has."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

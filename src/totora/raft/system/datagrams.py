@@ -1,7 +1,5 @@
 """`UdpSockets`: sends and receives the UDP datagrams of a node, for the module `network`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -60,7 +58,7 @@ class UdpSockets:
         for _ in range(256):
             try:
                 data, source = sock.recvfrom(65_536)
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 return
             except OSError:
                 continue  # The error concerns an earlier datagram that the other host has refused.

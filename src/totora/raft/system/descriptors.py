@@ -5,15 +5,14 @@ them, the node still needs some: for the next file of its log, for snapshots, an
 on /dev/null while it listens, and closes one when it finds none left.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import sys
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
+lazy import resource
 
 KEPT: Final = 32
 FOR_FILES: Final = 8
@@ -33,7 +32,6 @@ WINDOWS_FILES_MAX: Final = 8_192
 
 _NONE_LEFT: Final = (errno.EMFILE, errno.ENFILE)
 
-T = TypeVar("T")
 
 _lock = threading.Lock()
 _held: Final[list[int]] = []
@@ -97,7 +95,7 @@ def is_half_free() -> bool:
     return has_spare(open_files_max() // 2)
 
 
-def opened(open_it: Callable[[], T], *, leave: int = 0) -> T:
+def opened[T](open_it: Callable[[], T], *, leave: int = 0) -> T:
     """Call a function that opens a file or a connection. If there is no descriptor, use reserved ones, except for the last
     `leave`.
     """
@@ -138,8 +136,6 @@ def raise_limit() -> None:
     """
     if sys.platform == "win32":
         return
-    import resource
-
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     for wanted in LIMITS:
         limit = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)

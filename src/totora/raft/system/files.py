@@ -4,8 +4,6 @@
 itself, so that a write costs no further call.
 """
 
-from __future__ import annotations
-
 import errno
 import gc
 import os
@@ -69,7 +67,7 @@ else:
             fcntl.lockf(
                 descriptor, (fcntl.LOCK_EX if is_exclusive else fcntl.LOCK_SH) | fcntl.LOCK_NB, 1, offset
             )
-        except (BlockingIOError, PermissionError):
+        except BlockingIOError, PermissionError:
             return False
         return True
 

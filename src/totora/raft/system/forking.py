@@ -4,8 +4,6 @@ A forked child, such as a worker of a process pool or of a web server, inherits 
 data directory and the port of a node after the node's process has ended, and connections open that should break.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

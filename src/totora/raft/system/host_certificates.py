@@ -4,8 +4,6 @@ The node that dials checks the certificate against the host that it has dialled.
 address from which the connection comes. A certificate that names no host is that of a client, and is refused.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import socket

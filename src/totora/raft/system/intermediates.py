@@ -4,8 +4,6 @@ By default OpenSSL trusts none, and with `VERIFY_X509_PARTIAL_CHAIN` it trusts a
 also contain the intermediate CA of other people, whose certificates must stay refused.
 """
 
-from __future__ import annotations
-
 import ssl
 from base64 import encodebytes
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Errors of a state machine that are caused by its host. Other replicas do not get them, so they are never a result."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from typing import Final, NamedTuple

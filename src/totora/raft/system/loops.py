@@ -1,7 +1,5 @@
 """The event loop for nodes and commands: uvloop if it is installed."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys
@@ -20,7 +18,7 @@ def new_event_loop(*, use_uvloop: bool = True) -> asyncio.AbstractEventLoop:
     if use_uvloop and not uses_gevent() and threading.main_thread().is_alive():
         try:
             import uvloop
-        except (ImportError, RuntimeError):
+        except ImportError, RuntimeError:
             # uvloop is not installed, or its import has failed because the main thread has returned just now.
             pass
         else:

@@ -1,7 +1,5 @@
 """The directory in which a stored machine keeps its files, and the space that is left beside it."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Generator, Iterable

@@ -3,8 +3,6 @@
 An event loop needs one: asyncio allows one running loop in each thread, and all its greenlets would see it.
 """
 
-from __future__ import annotations
-
 import atexit
 import queue
 import sys

@@ -3,8 +3,6 @@
 Writes to a deleted file succeed, also with a sync, but a restart does not find them.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from contextlib import suppress
@@ -60,7 +58,7 @@ class NodeDisk(RealDisk):
             # Only the newest segment counts as missing if it was replaced. An operator may replace older files to
             # repair them.
             present -= {name for name in segments[-1:] if self._inode(name) != self._inodes[name]}
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             present = set()
         snapshots = sorted(filter(index_of, self._inodes), reverse=True)
         needed = [*reversed(segments), IDENTITY, *(snapshots if present.isdisjoint(snapshots) else ())]

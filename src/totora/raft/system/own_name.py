@@ -4,8 +4,6 @@ Debian and Ubuntu list the name of a host in /etc/hosts with the address 127.0.1
 others, but they cannot reach it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable, Sequence

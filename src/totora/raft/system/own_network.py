@@ -1,12 +1,10 @@
 """`OwnNetwork`: streams over connections that the program opens with `dial`, and passes to `serve`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from contextvars import copy_context
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ...class_names import encoded_as
 from ...config import Settings
@@ -16,8 +14,6 @@ from ...types import Address, format_address
 from .dialling import task_of
 from .network import CONNECT_TIMEOUT_S
 from .own_stream import CLOSE_TIMEOUT_S, OwnStream, awaitable
-
-T = TypeVar("T")
 
 CAUSE_CHARS_MAX: Final = 200
 
@@ -162,7 +158,7 @@ class OwnNetwork:
             # The wait is limited, so that a user's function that ignores its cancellation cannot prevent the stop.
             await asyncio.wait(self._tasks, timeout=3 * CLOSE_TIMEOUT_S)
 
-    def _spawn(self, coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def _spawn[T](self, coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = self._context.copy().run(task_of, coroutine)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)

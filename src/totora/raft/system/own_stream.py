@@ -10,23 +10,19 @@ A connection may stall, accept any amount of data, or drop a message, all withou
 Only a complete record with the right checksum counts, because later records could pass for a lost part of it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from inspect import isawaitable
 from struct import Struct
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from zlib import crc32
 
 from ...errors import ConfigurationError, ProtocolError
 from ...ports import Connection, StreamHandler
 from .dialling import task_of
 from .log_messages import log_event
-
-T = TypeVar("T")
 
 _HEADER: Final = Struct("!BQQHI")
 """The header of a record: its format, the numbers of bytes sent and received before it, and the size and checksum of
@@ -56,7 +52,7 @@ CLOSE_TIMEOUT_S: Final = 2.0
 """The timeout for sending the rest of a closed stream, and again for `Connection.close`."""
 
 
-def awaitable(result: Awaitable[T], name: str) -> Awaitable[T]:
+def awaitable[T](result: Awaitable[T], name: str) -> Awaitable[T]:
     """Return the result of the program's function `name`, or raise ConfigurationError if it cannot be awaited."""
     if not isawaitable(result):
         raise ConfigurationError(f"`{name}` must be asynchronous, but returned {type(result).__name__}")
@@ -164,7 +160,7 @@ class OwnStream:
         while self._awaited:
             self._awaited.popleft()[1].set_result(None)
 
-    def _call(self, callback: Callable[[T], None], argument: T) -> None:
+    def _call[T](self, callback: Callable[[T], None], argument: T) -> None:
         """Call a method of the handler. If it raises an error, log that and abort the stream.
 
         An error in a handler is a bug, so it must not pass for an error of the connection.

@@ -1,7 +1,5 @@
 """Which operating system this is, and the refusal of what Windows cannot do (docs/design/windows.md)."""
 
-from __future__ import annotations
-
 import ntpath
 import re
 import shlex
@@ -9,6 +7,7 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
+lazy import platform
 
 from ...errors import ConfigurationError
 
@@ -22,8 +21,6 @@ def processor() -> str:
 
     Processors differ in the last bit of some floating-point results, as when SQLite converts a text to a number.
     """
-    import platform  # Only nodes need this module, so clients do not load it.
-
     name = platform.machine().lower()
     return {"arm64": "aarch64", "amd64": "x86_64"}.get(name, name)
 

@@ -1,7 +1,5 @@
 """Tells a process from those that it was forked from. Its ID is not enough, because it may be that of an ended ancestor."""
 
-from __future__ import annotations
-
 import mmap
 import os
 import sys

@@ -1,12 +1,11 @@
 """How signals reach child processes, or are kept from them."""
 
-from __future__ import annotations
-
 import signal
 import sys
 from collections.abc import Generator
 from contextlib import contextmanager
 from typing import Any, Final
+lazy from multiprocessing import resource_tracker
 
 __all__ = ["WITHOUT_CTRL_C", "sigint_blocked", "stop_when_asked"]
 
@@ -32,9 +31,6 @@ else:
     @contextmanager
     def sigint_blocked() -> Generator[None]:
         """Block SIGINT in the processes that `multiprocessing` starts now. Windows cannot block signals."""
-        # The import is local, because `totora run` starts faster without `multiprocessing`.
-        from multiprocessing import resource_tracker
-
         # Start the resource tracker now. Otherwise it would start with the first process, and unblock the signal.
         resource_tracker.ensure_running()
         before = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])

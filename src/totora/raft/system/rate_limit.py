@@ -1,7 +1,5 @@
 """`RateLimiter`: limits how often a repeated event is logged."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from typing import Final
 

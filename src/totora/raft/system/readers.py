@@ -1,7 +1,5 @@
 """`add_reader` and `remove_reader` for every event loop. The default loop of Windows does not have these methods."""
 
-from __future__ import annotations
-
 import asyncio
 import select
 import socket

@@ -2,8 +2,6 @@
 threads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random
@@ -28,6 +26,10 @@ from .machine_directory import FreeBytes, disk_usage, machine_directory
 from .network import AsyncioNetwork
 from .platforms import IS_POSIX, boot_id
 from .worker import RealMachineThread, ThreadWorker
+lazy from .call_threads import RealCallThreads
+lazy from .crash_note import FileNote
+lazy from .interpreter import stopwatch
+lazy from .node_disk import NodeDisk
 
 _LEVELS: Final = {
     "debug": logging.DEBUG,
@@ -103,11 +105,6 @@ def node_ports(
     If the event loop is closed while the node runs, `release_abandoned` releases them.
     """
     release_abandoned()
-    # These imports are local, so that a client process does not load modules that only nodes need.
-    from .call_threads import RealCallThreads
-    from .crash_note import FileNote
-    from .interpreter import stopwatch
-
     loop = asyncio.get_running_loop()
     if data_dir is not None and not IS_POSIX:
         log_event(logging.WARNING, "development_only", {"path": fspath(data_dir)})
@@ -142,9 +139,6 @@ def real_ports(
     loop = asyncio.get_running_loop()
     disk = None
     if data_dir is not None:
-        # The import is local, so that a client process does not load the storage modules.
-        from .node_disk import NodeDisk
-
         disk = NodeDisk(without_links(data_dir), hidden)
     return Ports(
         network=AsyncioNetwork(tls, nodes, other_addresses),

@@ -1,7 +1,5 @@
 """`current_loop`: the event loop of this thread, for code that also runs without one."""
 
-from __future__ import annotations
-
 from asyncio import AbstractEventLoop, get_running_loop
 
 

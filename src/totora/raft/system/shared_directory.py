@@ -1,7 +1,5 @@
 """New data directories in which deployment tools keep files of their own, as they do in those of etcd."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from ..storage.file_names import files_of_others

@@ -4,8 +4,6 @@ On Windows, the JSON that commands print is ASCII, because PowerShell decodes it
 to files is not limited to ASCII.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import io

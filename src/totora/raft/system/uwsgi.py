@@ -8,8 +8,6 @@ A thread that ends while the application loads does no harm, as after `with Clie
 decision is made at the end of the loading. uWSGI has no hook for that moment, but a profile function sees it.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

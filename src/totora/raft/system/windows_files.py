@@ -1,7 +1,5 @@
 """Files on Windows, with the behaviour of POSIX that the storage relies on. Only `files` imports this."""
 
-from __future__ import annotations
-
 import sys
 
 assert sys.platform == "win32", "type checkers skip the rest of this module on other systems"

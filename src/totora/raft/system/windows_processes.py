@@ -1,7 +1,5 @@
 """Child processes on Windows, which has neither SIGTERM nor process groups that can be killed."""
 
-from __future__ import annotations
-
 import sys
 
 assert sys.platform == "win32", "type checkers skip the rest of this module on other systems"

@@ -6,9 +6,7 @@
 A batch is therefore encoded only once, and the time to decode a header does not depend on the size of the batches.
 """
 
-from __future__ import annotations
-
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 
@@ -19,7 +17,7 @@ from .client import ClientMessage, RangesRead
 from .frames import frame
 from .texts import escaped
 
-WireMessage: TypeAlias = Message | ClientMessage
+WireMessage = Message | ClientMessage
 
 _EMPTY: Final = memoryview(b"")
 

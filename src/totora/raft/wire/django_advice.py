@@ -1,7 +1,5 @@
 """Explains Django's errors in a process of totora, which unlike a view or a test does not set Django up."""
 
-from __future__ import annotations
-
 
 def django_advice(kind: str, text: str) -> str | None:
     """Return advice if this error shows that Django is not set up, or else None.

@@ -3,8 +3,6 @@
 A message names classes, but only those that the receiver has imported are used. Nothing is unpickled.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from collections.abc import Callable, Generator, Iterable
@@ -340,7 +338,7 @@ def _imported(name: str) -> type | None:
     try:
         for part in path.split("."):
             found = object.__getattribute__(found, "__dict__")[part]
-    except (AttributeError, KeyError):
+    except AttributeError, KeyError:
         return None
     return found if issubclass(type(found), type) else None
 

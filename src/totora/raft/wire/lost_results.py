@@ -3,8 +3,6 @@
 Only callers get these classes. Replicas of different releases compare their encoded errors, so those must not change.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...class_names import encoded_as

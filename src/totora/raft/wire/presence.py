@@ -5,11 +5,9 @@
 Answering does not change the state of a node. Each message is one frame of the handshake.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 import msgspec
 
@@ -32,7 +30,7 @@ from .handshake import (
     version_refusal,
 )
 
-MemberMatch: TypeAlias = Literal["absent", "unmet", "same", "another"]
+type MemberMatch = Literal["absent", "unmet", "same", "another"]
 """Whether a member list contains the node that has sent a discovery request, and with which data directory.
 
 absent: the list does not contain its ID. unmet: the list contains the ID without a data directory. same: the list contains the ID

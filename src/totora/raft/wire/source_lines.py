@@ -6,8 +6,6 @@ The receiver shows a line if a module that it has imported has the same digest. 
 Like `traceback`, this module reads source only through `linecache`.
 """
 
-from __future__ import annotations
-
 import linecache
 import re
 import sys
@@ -101,7 +99,7 @@ def _imported_files(path: str) -> Iterator[str]:
         try:
             # Bypass the module's own attribute lookup, which would make a lazily imported module load.
             file = object.__getattribute__(module, "__dict__")["__file__"]
-        except (AttributeError, KeyError):
+        except AttributeError, KeyError:
             continue
         if type(file) is str and ("/" + file.replace("\\", "/")).endswith(f"/{path}"):
             yield file

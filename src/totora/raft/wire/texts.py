@@ -1,18 +1,14 @@
 """Prepares the texts that nodes and clients exchange, such as those of errors."""
 
-from __future__ import annotations
-
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
 from ...schema.copies import with_fields
 from ...types import LockHolder
 
-T = TypeVar("T")
 
-
-def escaped(value: T) -> T:
+def escaped[T](value: T) -> T:
     """Return a text or a message with an escape sequence in place of each lone surrogate.
 
     Python's texts may have those, for example from `json.loads`, but UTF-8 cannot encode them.

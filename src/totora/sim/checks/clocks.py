@@ -1,7 +1,5 @@
 """`HostClocks`: checks that the time which a command sees is as close to the simulated UTC as the guide promises."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection, Iterable, Mapping
 from datetime import datetime

@@ -1,7 +1,5 @@
 """`DataCopy`: a data directory that the fault `restore` or `recover` has made, for `new_cluster` to check."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from ...types import LogIndex, NodeId, Term

@@ -4,8 +4,6 @@ A wrong summary or a stale deadline does harm much later, if at all, so clients 
 run. This module checks the values in memory, and `stored_state` those on disk.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 found a cluster -> list a majority of empty nodes -> restart nodes -> add an empty node as its message says
 """
 
-from __future__ import annotations
-
 from itertools import product
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`KeptLog`: checks that nodes without a state machine keep as much of their log as their settings promise."""
 
-from __future__ import annotations
-
 from ...raft.core.effects import Compact, Effect, Install
 from ...raft.core.events import Event, Trimmed
 from ...raft.core.raft import Raft

@@ -5,8 +5,6 @@
 It is immutable, and has no undo data, caches or shared objects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import reduce
 from typing import NamedTuple

@@ -7,19 +7,17 @@ Correct machines must get no report. So this compares only machines that the use
 made, and never by the bytes of their snapshots, which may differ for equal states.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from ...state.machine.hooks import begin_snapshot
 from ..determinism.guard import unguarded
 from .values import Plain, difference, plain
 
-Parts: TypeAlias = list[bytes]
+Parts = list[bytes]
 
-Restore: TypeAlias = Callable[..., Any]
+Restore = Callable[..., Any]
 """Makes a machine, and restores the given snapshots into it, one after the other."""
 
 SAMPLED_COMMANDS: Final = 64

@@ -1,7 +1,5 @@
 """`StoredState`: checks the derived values in everything that a node writes to its simulated disk."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from itertools import groupby
 

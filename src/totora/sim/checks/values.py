@@ -1,21 +1,19 @@
 """Compares the contents of any two values, and names the place where they differ."""
 
-from __future__ import annotations
-
 import enum
 import math
 from collections.abc import Mapping, Sequence, Set
 from copy import copy
 from inspect import getattr_static
 from types import NoneType
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 
 from ...state.determinism.checking import checking_side
 from ...state.machine.listing import is_replica
 
-Plain: TypeAlias = "dict[str, Any] | list[Any] | str | int | float | bool | None"
+type Plain = dict[str, Any] | list[Any] | str | int | float | bool | None
 
 _SCALARS: Final = (enum.Enum, NoneType, int, str, float, bytes, bytearray, memoryview, type)
 

@@ -4,13 +4,11 @@ A model executes the same commands on plain values, and skips those that fail. A
 whole state of the replica must equal the state that the model had after as many commands.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, Final, Literal, NamedTuple, TypeAlias, cast
+from typing import Any, Final, Literal, NamedTuple, cast
 
 import msgspec
 
@@ -38,9 +36,7 @@ HISTORY: Final = 8
 DELAY_MAX_S: Final = 4.0
 TIMEOUT_S: Final = 5.0
 
-Step: TypeAlias = Literal[
-    "pay", "close", "clear", "mail", "mail later", "emit", "set timer", "cancel", "raise", "spoil"
-]
+Step = Literal["pay", "close", "clear", "mail", "mail later", "emit", "set timer", "cancel", "raise", "spoil"]
 CHANGES: Final[Sequence[Step]] = (
     "pay",
     "pay",

@@ -1,13 +1,11 @@
 """`CallersWorkload`: the set-up and the clients that the workloads for transactional classes share."""
 
-from __future__ import annotations
-
 import random
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import replace
-from typing import Any, ClassVar, Final, Generic, TypeAlias, TypeVar, cast
+from typing import Any, ClassVar, Final, cast
 
 from ...classes.objects import Objects
 from ...errors import CommandInterrupted, NodeStopped, NotAppended, OutcomeUnknown, RaftError
@@ -18,15 +16,13 @@ from ..env.sampling import pick
 from ..workloads.load import run_inside
 from ..world import Host, World
 
-H = TypeVar("H", bound=Objects)
-
-Turn: TypeAlias = Callable[[], Coroutine[Any, Any, None]]
+Turn = Callable[[], Coroutine[Any, Any, None]]
 """A coroutine function with the calls that a client makes between two pauses. It runs in the process of a node."""
 
 COMMAND_TIMEOUT_S: Final = 2.0
 
 
-class CallersWorkload(ABC, Generic[H]):
+class CallersWorkload[H: Objects](ABC):
     """The base class of workloads whose clients call replicated objects through random members.
 
     A turn is what a client does between two pauses. Together they take about `rate_per_s` turns per second.

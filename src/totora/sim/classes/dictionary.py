@@ -5,8 +5,6 @@ order that is not before the latest revision known when the call began, and not 
 the call returned. This needs no search, so any number of concurrent operations may use the same keys.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter, defaultdict
@@ -15,7 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import pairwise, zip_longest
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 from ...classes.objects import Objects
 from ...classes.ready_made.dictionary import Dictionary, Item
@@ -46,7 +44,7 @@ STAY_S: Final = 6.0
 POLL_S: Final = 0.05
 """The interval in seconds at which a client checks for a response, or for a crash of its node."""
 
-_Kind: TypeAlias = Literal["get", "put", "put_if", "swap", "delete"]
+type _Kind = Literal["get", "put", "put_if", "swap", "delete"]
 KINDS: Final[Sequence[_Kind]] = ("get", "get", "put", "put", "put_if", "swap", "swap", "delete")
 
 

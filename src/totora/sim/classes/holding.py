@@ -6,8 +6,6 @@ nothing, and no delivery may count that cannot have reached a worker. At the end
 and that nothing is held by clients that have died.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

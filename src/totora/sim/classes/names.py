@@ -3,13 +3,11 @@
 Each command and query compares the indexes with a sorted scan of the rows that it sees.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, Literal, TypeAlias, cast
+from typing import Any, Final, Literal, cast
 
 import msgspec
 
@@ -38,7 +36,7 @@ TIMEOUTS_S: Final = (0.3, 2.0, 5.0, 5.0)
 DURATIONS_NS: Final = (*[0] * 30, *[10 * MS] * 6, 200 * MS, 200 * MS, 1 * S, 3_600 * S)
 """The possible durations of a query or a group of commands. The longest stands for code that never ends."""
 
-_Kind: TypeAlias = Literal["assign", "rename", "swap", "delete", "clear"]
+type _Kind = Literal["assign", "rename", "swap", "delete", "clear"]
 _KINDS: Final = cast("Sequence[_Kind]", (*["assign"] * 8, *["rename", "swap"] * 4, *["delete"] * 3, "clear"))
 
 EQUALS_SCAN: Final = "an index equals a sorted scan"

@@ -4,8 +4,6 @@ A fault may cost a lease, or the work of a command. So the load runs once more a
 At last one client floods the leader, and a modest one must be served beside it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

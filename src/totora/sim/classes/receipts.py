@@ -4,8 +4,6 @@ No model can predict such a state. But each execution of a command gives another
 caller sees, shows whether exactly that execution was committed, and on which state it ran.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import secrets

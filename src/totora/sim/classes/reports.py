@@ -4,8 +4,6 @@ Each answer combines rows, the position of an event, the age of the log, and som
 belong to one state.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence

@@ -4,8 +4,6 @@ The fault `diverge` lets one node record a numbered error in its state. The coun
 checked on every node, and the number shows where a wrong state goes: into answers, restarts or backups.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter, defaultdict

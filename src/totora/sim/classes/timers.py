@@ -4,8 +4,6 @@ Each command of the replicated object reports what it did. These actions have nu
 executes a command adds it to one sequence. Other replicas, the outcomes of calls, and the events must match it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import random

@@ -13,8 +13,6 @@ The guard does not detect a clock function that was stored in an object before t
 The comparison of replicas detects its effects. `set_order` checks the order of sets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from contextvars import ContextVar

@@ -7,8 +7,6 @@ The standard library, installed packages and totora are not changed. Neither are
 because a tool changed them or the file has changed since.
 """
 
-from __future__ import annotations
-
 import ast
 import linecache
 import sys
@@ -123,7 +121,7 @@ def _codes_of(function: FunctionType) -> dict[CodeType, CodeType]:
     if known is None or known[0] != text:
         try:
             codes = compile_with_checks(text, file, _assertions(file, text, names))
-        except (SyntaxError, ValueError, RecursionError):
+        except SyntaxError, ValueError, RecursionError:
             # The file is not the one that was imported, or its code is nested too deeply.
             codes = {}
         known = _codes[file] = text, codes

@@ -14,19 +14,15 @@ A command that only the leader executes is not checked. If it uses the order of 
 PYTHONHASHSEED to replay the run.
 """
 
-from __future__ import annotations
-
 import ast
 import sys
 import warnings
 from collections.abc import Callable, Iterator
 from itertools import pairwise
 from types import CodeType
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from .guard import current_loop, is_run_once, report
-
-T = TypeVar("T")
 
 ANY_ORDER: Final = frozenset(
     (
@@ -53,7 +49,7 @@ NO_SET: Final = (
 # -- the checks
 
 
-def check_order(members: T) -> T:
+def check_order[T](members: T) -> T:
     """Return `members`, over which the code iterates. Raises NondeterminismError if their order differs between processes."""
     __tracebackhide__ = True
     if (kind := _unordered(members)) is not None:

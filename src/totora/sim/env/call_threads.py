@@ -1,7 +1,5 @@
 """`VirtualCallThreads`: simulates the threads that run slow user code, so that a seed reproduces their timing."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextvars import copy_context
 from functools import partial

@@ -5,8 +5,6 @@ files and no threads. If the program would hang in real time, the loop raises an
 scheduled, and `Endless` if the run does not end.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc
@@ -15,12 +13,10 @@ import inspect
 import sys
 from collections.abc import Callable, Coroutine, Generator
 from contextvars import Context
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 from ...raft.system.running_loop import current_loop
 from .gate import ARRIVAL, TIMER, Gate
-
-T = TypeVar("T")
 
 S: Final = 1_000_000_000
 MS: Final = 1_000_000
@@ -211,7 +207,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         for timer in due:
             try:
                 timer.fire()
-            except (SystemExit, KeyboardInterrupt):
+            except SystemExit, KeyboardInterrupt:
                 raise
             except BaseException as error:
                 self.call_exception_handler({"message": "a timer failed", "exception": error})
@@ -250,14 +246,14 @@ class VirtualLoop(asyncio.BaseEventLoop):
         task.add_done_callback(lambda ended: self._tasks.pop(ended, None))
         return task
 
-    def run(self, main: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, main: Coroutine[Any, Any, T]) -> T:
         """Run `main` to its end, cancel all remaining tasks, and close the loop. Raises the first exception of a callback."""
         try:
             return self.play(main)
         finally:
             self.shut_down()
 
-    def play(self, part: Coroutine[Any, Any, T]) -> T:
+    def play[T](self, part: Coroutine[Any, Any, T]) -> T:
         """Run `part` to its end, and stop the time there. More parts can follow. Raises the first exception of a callback."""
         with _detach_outer_loop():
             result = self.run_until_complete(part)

@@ -4,8 +4,6 @@ A gate is open, paused (the process is suspended, and calls into it wait) or cra
 nothing that the node does has an effect, including its cleanup code.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextvars import ContextVar

@@ -3,8 +3,6 @@
 The simulator has one thread, so neither the machine nor its database could notice such a mistake.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from functools import cache

@@ -4,8 +4,6 @@ The machine may use any library, so the directory is a real one. Between two sta
 start gets a new directory. So whatever a crashed machine still writes has no effect.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile
@@ -13,7 +11,7 @@ from collections.abc import Generator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from ...raft.system.files import read_locked_file
 from ...types import Random
@@ -26,7 +24,7 @@ class Link(NamedTuple):
     target: str
 
 
-Image: TypeAlias = Mapping[str, bytes | Link | None]
+type Image = Mapping[str, bytes | Link | None]
 """The contents of a directory at one moment, by relative path. None stands for a subdirectory, which may be empty."""
 
 IMAGES_MAX: Final = 8

@@ -6,15 +6,13 @@ several packets, and is lost with any of them. A link that is held delivers noth
 regardless of its age.
 """
 
-from __future__ import annotations
-
 import errno
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import product
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from ...errors import ProtocolError
 from ...ports import Datagrams, Listener, Stream, StreamHandler
@@ -46,10 +44,10 @@ PACKET_BYTES: Final = 1_232
 QUEUE_NS: Final = 100_000_000
 """How long a packet of a datagram may wait for a link with limited speed. The link drops those that would wait longer."""
 
-_END: Final = object()
-_RESET: Final = object()
+_END = sentinel("_END")
+_RESET = sentinel("_RESET")
 
-_Item: TypeAlias = "bytes | object"
+type _Item = bytes | object
 """An item in transit on a stream: bytes, the end of the stream, or a reset."""
 
 

@@ -1,16 +1,11 @@
 """Random choices that use only `random()`, whose results are the same in all versions of Python."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TypeVar
 
 from ...types import Random
 
-T = TypeVar("T")
 
-
-def pick(rng: Random, items: Sequence[T]) -> T:
+def pick[T](rng: Random, items: Sequence[T]) -> T:
     return items[int(rng.random() * len(items))]
 
 

@@ -4,8 +4,6 @@ Each job gets a real thread, because its stack must be kept. That thread and the
 seed still replays the run. The guard for determinism does not see these threads.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextvars import copy_context
 from functools import partial

@@ -1,7 +1,5 @@
 """`StandIns`: simulated clocks and seeded random numbers for the commands that only the leader executes."""
 
-from __future__ import annotations
-
 import random
 import time
 import uuid

@@ -1,19 +1,15 @@
 """`VirtualWorker`: a simulated worker thread. Its jobs take simulated time, while the event loop continues."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from ...types import Random
 from .clock import VirtualLoop
 from .gate import Gate
 from .sampling import between
 
-T = TypeVar("T")
-
-_Done: TypeAlias = Callable[[Any, BaseException | None], None]
+_Done = Callable[[Any, BaseException | None], None]
 
 WORK_NS: Final = (50_000, 500_000)
 """The default minimum and maximum duration of a job."""
@@ -55,7 +51,7 @@ class VirtualWorker:
         self._extra_ns = 0
         """The time that is added to the duration of the current job."""
 
-    def submit(self, job: Callable[[], T], done: Callable[[T | None, BaseException | None], None]) -> None:
+    def submit[T](self, job: Callable[[], T], done: Callable[[T | None, BaseException | None], None]) -> None:
         if self._gate.crashed:
             return
         if self._closed:

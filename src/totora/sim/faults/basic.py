@@ -1,7 +1,5 @@
 """Faults of processes, networks and disks. Each function injects one kind, and returns a function that ends it."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from functools import partial

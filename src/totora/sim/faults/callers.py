@@ -1,7 +1,5 @@
 """`Caller`: a client process that works with every workload, and only tells whether its calls get an answer."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable
 from typing import Any, Final

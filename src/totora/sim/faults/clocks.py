@@ -1,7 +1,5 @@
 """Faults that leave nodes with outdated readings of the wall clocks of others."""
 
-from __future__ import annotations
-
 import random
 from typing import Final
 

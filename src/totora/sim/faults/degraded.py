@@ -1,7 +1,5 @@
 """Kinds of faults that leave a node or a connection partly working, so that no timeout of the network ends them."""
 
-from __future__ import annotations
-
 import random
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Kinds of faults that make a replica differ or replace its state, with what an operator may do meanwhile."""
 
-from __future__ import annotations
-
 import random
 from contextlib import suppress
 from functools import partial

@@ -5,15 +5,13 @@ Each fault has its own number, which determines its details, so the removal of a
 shrinker to reduce a schedule to the necessary faults.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial, wraps
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol
 
 import msgspec
 
@@ -26,10 +24,10 @@ from ..env.sampling import pick
 from ..world import Host, World
 from .callers import Caller
 
-Undo: TypeAlias = Callable[[], object]
+Undo = Callable[[], object]
 """A function that ends a fault."""
 
-Direction: TypeAlias = tuple[str, str]
+type Direction = tuple[str, str]
 """A direction between two hosts: the names of the source and the target."""
 
 
@@ -239,8 +237,8 @@ def _block(
     return undo
 
 
-InjectAtNode: TypeAlias = Callable[[Injector, Host, random.Random], Undo | None]
-Inject: TypeAlias = Callable[[Injector, random.Random], Undo | None]
+type InjectAtNode = Callable[[Injector, Host, random.Random], Undo | None]
+type Inject = Callable[[Injector, random.Random], Undo | None]
 """A function that injects a fault, and returns the function that ends it, or None if it is not possible now."""
 
 

@@ -1,7 +1,5 @@
 """Kinds of faults that bring a node into a rare state: its log is truncated, or it needs a snapshot."""
 
-from __future__ import annotations
-
 import random
 from functools import partial
 from typing import Final

@@ -3,11 +3,9 @@
 The faults of bandwidth and MTU are also registered as ordinary kinds, which users can select by name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from ..env.clock import MS
 from ..env.worker import WORK_NS
@@ -17,7 +15,7 @@ from .injector import Direction, Injector, Undo, node_fault
 NARROW_BYTES_PER_S: Final = 4_000
 MTU_BYTES: Final = 1_300
 
-Impair: TypeAlias = Callable[[Injector, Host], Undo]
+type Impair = Callable[[Injector, Host], Undo]
 """A function that gives a node a fault, and returns the function that ends it."""
 
 

@@ -1,7 +1,5 @@
 """Random membership changes as a kind of fault."""
 
-from __future__ import annotations
-
 import random
 from functools import partial
 

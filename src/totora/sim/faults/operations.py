@@ -4,8 +4,6 @@ A restored or recovered cluster has another history than the original. So the fa
 only make the data directory, and `new_cluster` starts a cluster from it after the run.
 """
 
-from __future__ import annotations
-
 import random
 from functools import partial
 from typing import Final

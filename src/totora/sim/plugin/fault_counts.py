@@ -4,8 +4,6 @@ Simulated time passes only while a test waits, so a quick test ends before its f
 because a warning would fail suites that run with `-W error`.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import pytest

@@ -3,8 +3,6 @@
 They are looked up when a simulated test begins. If a release of pytest changes them, only such tests fail.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from importlib import import_module
 from operator import attrgetter

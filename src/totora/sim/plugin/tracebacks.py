@@ -2,8 +2,6 @@
 and asyncio, which do not help to find the error.
 """
 
-from __future__ import annotations
-
 from types import TracebackType
 from typing import Final
 

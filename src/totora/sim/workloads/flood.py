@@ -1,7 +1,5 @@
 """`FloodedCluster`: senders offer a stored machine several times the commands that it can apply, during other faults."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import AsyncExitStack

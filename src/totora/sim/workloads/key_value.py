@@ -5,16 +5,14 @@ serves as an example of a state machine: commands and queries are plain data, an
 command.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
 from ...state.machine.buckets import Buckets
 
-Value: TypeAlias = int | str
+Value = int | str
 
 PART_KEYS: Final = 256
 PART_BYTES: Final = 256 << 10
@@ -55,7 +53,7 @@ class Get(msgspec.Struct, frozen=True, array_like=True, tag="get"):
     key: str
 
 
-Command: TypeAlias = Put | Append | CompareAndSet | Delete
+Command = Put | Append | CompareAndSet | Delete
 
 
 class KeyValue:

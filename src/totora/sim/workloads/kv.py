@@ -6,8 +6,6 @@ effect. Clients use few keys at a time, and each key only for a while, so that t
 small.
 """
 
-from __future__ import annotations
-
 import asyncio
 import zlib
 from collections import Counter
@@ -15,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain
-from typing import Any, Final, TypeAlias, assert_never
+from typing import Any, Final, assert_never
 
 import msgspec
 
@@ -58,8 +56,8 @@ WATCH_NS: Final = 200_000_000
 REMOTE: Final = 0.25
 """The share of the connections that go through a client process, which itself retries at other nodes."""
 
-_Api: TypeAlias = "MachineApi[Any, Any, Any, Any]"
-_Request: TypeAlias = Command | Get
+type _Api = MachineApi[Any, Any, Any, Any]
+_Request = Command | Get
 _ENCODER: Final = msgspec.msgpack.Encoder()
 
 

@@ -4,8 +4,6 @@ Other runs check progress after their faults have ended, so they miss a node tha
 healthy majority must commit every write from `RECOVERY_S` after the fault began, and must stop holding elections.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """`Load`: keeps the state machine of the leader busy for a long period, with commands that take simulated time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial

@@ -4,8 +4,6 @@ Each row names the token of the row before it. So a record that was made on anot
 The clients, the queries and most events are those of `sqlite_reports`.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

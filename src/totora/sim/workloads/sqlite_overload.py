@@ -1,7 +1,5 @@
 """`OverloadedCluster`: the commands of a SQLite class are slow, endless or too many, and write to virtual tables."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable

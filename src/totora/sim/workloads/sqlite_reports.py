@@ -3,8 +3,6 @@
 Each query reads all rows, pauses, and reads them again. Releases must follow each other, so this has a world of its own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

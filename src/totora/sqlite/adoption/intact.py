@@ -1,7 +1,5 @@
 """Checks an existing SQLite file for damage, before its rows are copied."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Callable

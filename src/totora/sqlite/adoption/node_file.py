@@ -1,7 +1,5 @@
 """Recognizes the database of a node, from which a cluster can start if the log is lost."""
 
-from __future__ import annotations
-
 import sqlite3
 from pathlib import Path
 

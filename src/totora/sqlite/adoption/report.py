@@ -1,12 +1,9 @@
 """`Report`: what the checks of a file have found."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import TypeAlias
 
-OnProgress: TypeAlias = Callable[[str, float], None]
+type OnProgress = Callable[[str, float], None]
 """A callback that reports progress. It gets the name of a step, and the fraction of it that is done."""
 
 

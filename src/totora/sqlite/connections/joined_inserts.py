@@ -5,8 +5,6 @@ dialect declares that they rise. That of a file cannot, because SQLite chooses r
 It sends a statement for each row, which would cost a round trip here. The nodes refuse that rowid, so their keys rise.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Sequence
 from copy import copy

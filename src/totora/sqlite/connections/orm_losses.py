@@ -4,8 +4,6 @@ A failed flush rolls its transaction back. If the program catches that error, it
 Programs may replace or wrap errors, so only the connection is asked whether its transaction was lost.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import Any, Final
 from weakref import WeakKeyDictionary

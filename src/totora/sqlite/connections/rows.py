@@ -1,7 +1,5 @@
 """`Rows`: encodes the rows of a statement while SQLite computes them. Those that exceed a message go into a file."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Iterator
 from hashlib import sha256

@@ -3,16 +3,12 @@
 Its behaviour must not change.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 
 from ..schema.sql_text import statements_of
-
-if TYPE_CHECKING:
-    from .database import Database, Parameters, RowFactory
+lazy from .database import Database, Parameters, RowFactory
 
 
 class Cursor:

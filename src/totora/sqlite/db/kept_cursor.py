@@ -1,7 +1,5 @@
 """`KeptCursor`: a cursor that is created outside of calls, as by `self.cursor = self.db.cursor()` in a constructor."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Self
 

@@ -4,19 +4,17 @@ SQLite does not define what a running statement sees of such a change. It may re
 the statement because of an earlier command of the transaction, which other replicas have in another one.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import struct
 import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 
-Row: TypeAlias = tuple[Any, ...]
-TakeRows: TypeAlias = Callable[[Iterator[Row]], None]
+Row = tuple[Any, ...]
+type TakeRows = Callable[[Iterator[Row]], None]
 
 KEPT_BYTES_MAX: Final = 256 << 20
 """The limit for the unread rows that are buffered for a cursor. A recursive statement may have rows without end."""

@@ -6,8 +6,6 @@ SQLite is told that they are not deterministic, and no index, check or generated
 comparisons never call them.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Mapping
 from functools import partial

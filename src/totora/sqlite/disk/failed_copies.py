@@ -7,8 +7,6 @@ file may lack, so the next opening writes the WAL again, and lets SQLite copy al
 Building a new file would need an intact snapshot and room for a second database, which a failing disk may not have.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import closing, suppress
 from pathlib import Path

@@ -7,8 +7,6 @@ The lock begins only after SQLite has opened the file, and ends with the process
 hidden after a crash, also loses the permissions of other users, and gets a marker file.
 """
 
-from __future__ import annotations
-
 import stat
 from contextlib import suppress
 from pathlib import Path

@@ -3,8 +3,6 @@
 Compiled statements are cached, and only their first use is reported. So a decision depends on nothing but the action.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Final
 

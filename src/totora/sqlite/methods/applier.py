@@ -1,7 +1,5 @@
 """`RecordedApplier`: applies the committed entries of a SQLite class with methods, by replaying their SQL."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable
 from functools import partial

@@ -1,18 +1,14 @@
 """Finds the caches that `attributes` cannot stop: cached methods, and in tests any other change of an attribute."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, MutableMapping, MutableSequence, MutableSet
 from contextlib import suppress
 from itertools import islice
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ...errors import ConfigurationError
 from ...raft.api.lines import warn_without_raising
 from ...raft.deferred import is_cached
 from ...state.methods.method import Method
-
-T = TypeVar("T")
 
 COMPARED_MAX: Final = 1_000
 """How many values of a dict are compared, so that a large constant does not slow down each call."""
@@ -51,7 +47,7 @@ def _refers_to(function: object, machine: object) -> bool:
     return getattr(function, "__self__", None) is machine
 
 
-def run_and_compare(name: str, machine: object, function: Callable[[], T]) -> T:
+def run_and_compare[T](name: str, machine: object, function: Callable[[], T]) -> T:
     """Run a call, and warn of each attribute that has changed. It is no error, because another thread may have done it."""
     before = {attribute: _parts_of(value) for attribute, value in _attributes_of(machine).items()}
     try:

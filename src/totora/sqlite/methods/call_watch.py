@@ -6,8 +6,6 @@ waits. At its time limit the call is abandoned, like one of a transactional clas
 A statement that SQLite cannot interrupt keeps the only writer, so it cannot be abandoned. The node is *stuck* until it ends.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final

@@ -3,8 +3,6 @@
 A temporary trigger reports them. It exists only during that statement, so other writes do not pay for it.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from hashlib import blake2b
 from itertools import islice

@@ -1,7 +1,5 @@
 """`ForeignRecords`: notices the records that a leader with another SQLite or processor has made."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable
 from typing import Final

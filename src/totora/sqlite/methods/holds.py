@@ -4,8 +4,6 @@ Every write passes through here, so this module only keeps references. `write_lo
 somebody asks.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`LocalRecorded`: the `LocalMachine` of a SQLite class with methods."""
 
-from __future__ import annotations
-
 import msgspec
 
 from ...raft.wire.object_entries import name_of_call
@@ -20,7 +18,7 @@ class LocalRecorded(LocalStored):
     def name_of(self, payload: bytes | memoryview) -> str:
         try:
             return name_of_call(decode_recorded(payload).call)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return "unknown command"
 
     def name_of_command(self, command: object) -> str:

@@ -12,8 +12,6 @@ operator has accepted other values. The member with the most original rows then 
 with which the others compare their rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

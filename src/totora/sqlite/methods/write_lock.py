@@ -4,8 +4,6 @@ Only the field `LockHolder.statement` has any SQL. Faults, log events and the er
 can all reach the page of `--http`, which is open to everybody.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from itertools import count
 from typing import Final

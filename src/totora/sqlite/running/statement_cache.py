@@ -1,7 +1,5 @@
 """`StatementCache`: limits the memory of the compiled statements that `sqlite3` keeps, which limits only their number."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import suppress
 from typing import Final

@@ -4,8 +4,6 @@ A progress handler would not do. It is called after a number of steps, and a ste
 longer than a simple one. Frequent calls would slow every query down, because each waits for the GIL.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import threading
 from collections.abc import Callable

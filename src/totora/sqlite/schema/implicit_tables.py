@@ -1,7 +1,5 @@
 """Finds the tables that SQLite creates by itself. `sqlite3 .schema` prints their statements, but no script may run them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import islice
 from typing import Final

@@ -1,7 +1,5 @@
 """The columns of a table, the names of its rowid, and the order of its rows."""
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Final, NamedTuple
 

@@ -9,16 +9,14 @@ can become NULL, and all conditions and constraints can be left out:
     SELECT born, NULL AS name FROM people
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container, Iterator
 from itertools import takewhile
-from typing import Final, TypeAlias
+from typing import Final
 
 from .sql_text import spaced_tokens_of
 
-_Item: TypeAlias = "str | list[_Item]"
+type _Item = str | list[_Item]
 """A token with any space before it, or the items within a pair of parentheses."""
 
 _LATER_CLAUSES: Final = frozenset(

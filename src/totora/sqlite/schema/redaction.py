@@ -1,7 +1,5 @@
 """`redacted`: removes everything from a SQL statement that may be a secret, so that an operator may see the rest."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -7,8 +7,6 @@ No INSERT can set a generated column. But a stored one has the same form in the 
 table is defined with ordinary columns while it is filled.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Collection, Generator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ The header of a node's file names the build that has checked it (`file_check`), 
 have a header. To all of these, this is an ordinary table. It does not exist until the version is set.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Final
 

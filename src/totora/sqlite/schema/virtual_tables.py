@@ -4,8 +4,6 @@ SQLite reports an index that disagrees with its rows as a damaged file, which st
 table may change either of them, and then that report always means damage.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Final, NamedTuple
 

@@ -3,12 +3,10 @@
 The applier chooses one for each batch. It calls `begin`, then `apply` with slices of `entries`, and then `end`.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from io import BytesIO
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from ...config import Settings
 from ...errors import CommandFailed
@@ -34,7 +32,7 @@ COPIED_BYTES_MAX: Final = 1_024
 
 SKIPPED: Final = "the command was not executed, because it is in Settings.skip_entries"
 
-Payload: TypeAlias = bytes | memoryview
+type Payload = bytes | memoryview
 NO_ENTRIES: Final[Iterator[Any]] = iter(())
 
 

@@ -1,7 +1,5 @@
 """`CommittedBatches`: provides an applier with the next committed batches, from memory or from storage."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final

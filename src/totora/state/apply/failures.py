@@ -1,7 +1,5 @@
 """`Failures`: decides whether the error of a command becomes its outcome, or stops the node."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NoReturn
 

@@ -1,7 +1,5 @@
 """`LongCalls`: names a call of the state machine while it blocks the event loop, because it may never end."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol
@@ -11,7 +9,7 @@ from ...types import LogIndex
 from ..supervision.naming import Activity, Naming
 from .local_machine import LocalMachine
 
-DECODING: Final = object()
+DECODING = sentinel("DECODING")
 """The value of `LongCalls.command` while a command is being decoded, which may run code of the user too."""
 
 CHECKS_MIN: Final = 3

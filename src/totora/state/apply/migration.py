@@ -1,7 +1,5 @@
 """`Migrator`: takes a state machine to the version and the feature level of a batch. The applier decides when."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

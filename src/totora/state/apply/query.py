@@ -1,13 +1,11 @@
 """`Query`: a query that a node has accepted, with its caller, its wait, and the kinds that decide where it runs."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, NamedTuple, Protocol, TypeAlias
+from typing import Any, NamedTuple, Protocol
 
 import msgspec
 
@@ -120,7 +118,7 @@ class StoredQuery:
         raise NotImplementedError
 
 
-Member: TypeAlias = tuple[object, Receiver]
+Member = tuple[object, Receiver]
 """A query, and what gets its outcome. It has no callback of its own, whose objects would cause garbage collections."""
 
 
@@ -148,7 +146,7 @@ class QueryGroup(msgspec.Struct, eq=False):
             self.deliver(*self.members.popleft(), own_copy(error))
 
 
-QueryKind: TypeAlias = "partial[Any] | ThreadedQuery | StoredQuery | QueryGroup"
+type QueryKind = partial[Any] | ThreadedQuery | StoredQuery | QueryGroup
 """What a `Query` runs, and where: on the event loop, in a thread for calls, or in the thread of a stored machine.
 
 Calling one of these returns the answer, or raises the error. A `QueryGroup` cannot be called, because it has many.

@@ -1,7 +1,5 @@
 """`QuerySource`: what `ThreadedQueries` needs from a state that other threads can read while commands change it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Protocol

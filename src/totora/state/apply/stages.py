@@ -8,10 +8,8 @@ A stored machine has `InThread` in place of `InBatch`. `Lent` begins between two
 end between two batches.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol
 
 from msgspec import Struct
 
@@ -83,7 +81,7 @@ class Restoring(Struct):
     count: int
 
 
-Stage: TypeAlias = BetweenBatches | InBatch | InThread | InSteps | Lent | Restoring
+type Stage = BetweenBatches | InBatch | InThread | InSteps | Lent | Restoring
 
 BETWEEN_BATCHES: Final = BetweenBatches()
 

@@ -1,7 +1,5 @@
 """Finds the stack frame of the user's code that receives a time or a random number, even through a library."""
 
-from __future__ import annotations
-
 import sys
 from types import FrameType
 from typing import Final

@@ -1,7 +1,5 @@
 """What the simulator and `totora run --dev` need of a `Plugin` to find mistakes in replicated objects."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from functools import cache
 from pkgutil import resolve_name

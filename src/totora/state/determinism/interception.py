@@ -8,8 +8,6 @@ modules, classes and functions keep them: under any name, as default arguments, 
 in other objects and in containers are not found.
 """
 
-from __future__ import annotations
-
 import ctypes
 import datetime as dt
 import gc
@@ -24,7 +22,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial, wraps
 from types import BuiltinFunctionType, CellType, FrameType, FunctionType, MethodType, ModuleType
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from ...schema.models import is_model
 from .callers import EXEMPT
@@ -52,7 +50,7 @@ class Source(NamedTuple):
     arguments_max: int = sys.maxsize
 
 
-Report: TypeAlias = Callable[[], None]
+Report = Callable[[], None]
 
 
 class Replacement(NamedTuple):
@@ -64,7 +62,7 @@ class Replacement(NamedTuple):
     of: Callable[[Callable[..., Any]], Callable[..., Any]]
 
 
-Listener: TypeAlias = Callable[[Source, FrameType], Report | Replacement | None]
+type Listener = Callable[[Source, FrameType], Report | Replacement | None]
 """A function that judges each call of a clock or a random function, given its `Source` and the current frame.
 
 It returns None to allow the call, a `Replacement` to redirect it, or a callback that reports it as a mistake.

@@ -8,8 +8,6 @@ it has sent another copy of them (`Proposals`). The calls stay in the queue, so 
 session have no gap.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Final
 

@@ -3,8 +3,6 @@
 See docs/design/sqlite-connections.md#large-records.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Iterable, Iterator

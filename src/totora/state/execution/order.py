@@ -20,8 +20,6 @@ node. A leader that is stuck reports nothing, and neither does a follower that o
 call.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from heapq import heappop, heappush

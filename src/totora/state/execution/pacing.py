@@ -1,7 +1,5 @@
 """`Pieces`: lets a leader append much data in small steps, so that heartbeats and reads continue."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Final
 

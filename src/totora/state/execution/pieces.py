@@ -1,7 +1,5 @@
 """The format of the chunks in which a leader appends changes before their calls: a byte of flags, then data."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`Usage`: which clients and commands have had the leader's time lately, for the status."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final
 

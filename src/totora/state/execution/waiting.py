@@ -1,7 +1,5 @@
 """`Waiting`: counts the proposals that the leader has not appended yet, and keeps their retries."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from typing import Final

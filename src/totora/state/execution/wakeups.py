@@ -1,7 +1,5 @@
 """`Wakeups`: calls a function again, in the next iteration of the event loop or after some time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """`Work`: a proposal that waits at the leader, with the effects of the calls that are executed so far."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 

@@ -12,8 +12,6 @@ The facts are not mixed into one checksum, so that a message can name the one th
 Releases before 0.19.0 have stored only the first part. Their Python is unknown, so it counts as another one.
 """
 
-from __future__ import annotations
-
 import sys
 import zlib
 from typing import Final

@@ -1,7 +1,5 @@
 """Follows the references in users' code without running it. Each analysis chooses which kinds it follows."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator
 from contextlib import suppress
 from functools import lru_cache, partial

@@ -1,7 +1,5 @@
 """Compares the named checksums of two states."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from itertools import chain
 from typing import Any, Final, get_args

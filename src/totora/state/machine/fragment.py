@@ -1,7 +1,5 @@
 """`Fragment`: some bytes of a part of a snapshot."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

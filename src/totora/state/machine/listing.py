@@ -1,9 +1,7 @@
 """What the library knows of the items of `objects=[...]`: enough to refuse other values, and to find their `Plugin`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
-from typing import ClassVar, Final, Protocol, TypeAlias, TypeGuard, runtime_checkable
+from typing import ClassVar, Final, Protocol, TypeGuard, runtime_checkable
 
 from ...errors import ConfigurationError
 from .plugin import Plugin
@@ -25,7 +23,7 @@ class Composite(Protocol):
     def replicated(self) -> Sequence[Replica]: ...
 
 
-Listed: TypeAlias = Replica | Composite
+type Listed = Replica | Composite
 
 
 def is_listed(given: object) -> TypeGuard[Listed]:

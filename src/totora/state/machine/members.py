@@ -1,10 +1,8 @@
 """The members of a class as its author wrote them."""
 
-from __future__ import annotations
+from typing import Any
 
-from typing import Any, Final
-
-NO_DEFAULT: Final = object()
+NO_DEFAULT = sentinel("NO_DEFAULT")
 
 
 class StandIn:

@@ -1,7 +1,5 @@
 """`MigrationFailed`: why a version has not come into force."""
 
-from __future__ import annotations
-
 from ...class_names import encoded_as
 from ...errors import ConfigurationError
 

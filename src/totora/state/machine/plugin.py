@@ -4,8 +4,6 @@ Each object brings the plug-in with it (`listing`), and so does the `Signature` 
 describes what it needs as a protocol in its own module `plugin`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`View`: tells whether a query in a thread has read one state, while commands continue (docs/appendix/design/execution.md)."""
 
-from __future__ import annotations
-
 
 class View:
     """The flags that the event loop shares with one execution of a query in a thread.

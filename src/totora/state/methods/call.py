@@ -1,19 +1,14 @@
 """`Call`: turns the call of a method into a request. It does not know how the state is kept, or how the method is executed."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence, Sized
 from contextvars import ContextVar
 from functools import partial
-from typing import Any, ClassVar, Final, Generic, ParamSpec, Protocol, TypeVar
+from typing import Any, ClassVar, Final, Protocol
 
 from ...schema.copies import with_copies
 from .binding import NOT_SENT, Binding, Caller, own_io_of
 from .parameters import require_arguments
 from .wrapper import Wrapper
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 _NOTHING: Final[Mapping[str, Any]] = {}
 
@@ -49,7 +44,7 @@ class Calling(Protocol):
         This returns instead if the feature level of the current entry ignores such calls.
         """
 
-    def ignore(
+    def ignore[R](
         self, call: Call[..., R], args: Sequence[object], kwargs: Mapping[str, object]
     ) -> Awaitable[R]:
         """Return a stand-in for the result of a call that a command or query has made, and that is not sent."""
@@ -62,7 +57,7 @@ class Calling(Protocol):
         """
         ...
 
-    def prepare_direct(
+    def prepare_direct[R](
         self, call: Call[..., R], args: Sequence[object], kwargs: Mapping[str, object]
     ) -> Callable[[], R]:
         """Return a function that executes the call here.
@@ -92,7 +87,7 @@ _unguarded: Final = object.__getattribute__
 """Reads an attribute without the slow `__getattribute__` by which a client may guard the state."""
 
 
-class _Returned(Generic[R]):
+class _Returned[R]:
     """An awaitable that returns a known result at once."""
 
     def __init__(self, result: R) -> None:
@@ -103,7 +98,7 @@ class _Returned(Generic[R]):
         return self._result
 
 
-class Call(Wrapper[P, Awaitable[R]], Generic[P, R]):
+class Call[**P, R](Wrapper[P, Awaitable[R]]):
     """A method of an object that can be called: `await inventory.take("pear", 2)`.
 
     Raises the errors of the method, or RemoteError if this process does not know their type, and the errors of `Node.apply` and

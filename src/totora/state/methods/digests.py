@@ -1,7 +1,5 @@
 """`Digests`: recognises a retry with an idempotency key, in every process and version of a program."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum

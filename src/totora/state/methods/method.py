@@ -1,25 +1,20 @@
 """`@command` and `@query`, and the `Method` that they leave in a class. An object has a `Call` in its place."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Iterator, Mapping
 from functools import update_wrapper
 from threading import get_ident
-from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Self, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Concatenate, Final, Self, cast, overload
 
 from ...schema.evolution import require_version
 from ...version_numbers import joined
 from .call import Call, MethodOwner
 from .marks import note_mark
 
-P = ParamSpec("P")
-R = TypeVar("R")
-
 _NOTHING: Final[Mapping[str, Any]] = {}
 
 
-class Method(Generic[P, R]):
+class Method[**P, R]:
     """A method with `@command` or `@query`.
 
     function: the function in the class.
@@ -85,11 +80,11 @@ class Method(Generic[P, R]):
 
 
 @overload
-def command(function: Callable[Concatenate[Any, P], R], /) -> Method[P, R]: ...
+def command[**P, R](function: Callable[Concatenate[Any, P], R], /) -> Method[P, R]: ...
 
 
 @overload
-def command(
+def command[**P, R](
     *,
     since: int = 1,
     changed: int = 1,
@@ -142,11 +137,11 @@ def command(
 
 
 @overload
-def query(function: Callable[Concatenate[Any, P], R], /) -> Method[P, R]: ...
+def query[**P, R](function: Callable[Concatenate[Any, P], R], /) -> Method[P, R]: ...
 
 
 @overload
-def query() -> Callable[[Callable[Concatenate[Any, P], R]], Method[P, R]]: ...
+def query[**P, R]() -> Callable[[Callable[Concatenate[Any, P], R]], Method[P, R]]: ...
 
 
 def query(function: Callable[..., Any] | None = None, /) -> Any:

@@ -1,7 +1,5 @@
 """The types of the results of methods, and the limits of those that are kept for idempotency keys."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

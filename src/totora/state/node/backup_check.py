@@ -5,11 +5,9 @@
 The same entries keep equal data equal, so the copy may be later than the point, and no command waits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ...raft.core.messages import StateReport
 from ...raft.node.requests.backups import BackupState
@@ -17,9 +15,7 @@ from ...raft.wire.client import NOT_COMPARED, Agreement
 from ...types import LogIndex, NodeId
 from ..replica.full_comparison import STEP_NS
 from ..replica.repairing.verdict import halt_of, is_changed
-
-if TYPE_CHECKING:
-    from ..replica.replica import Replica
+lazy from ..replica.replica import Replica
 
 PAUSES_NS: Final = (1_000_000_000, 2_000_000_000, 4_000_000_000, 8_000_000_000)
 """How long a backup waits for the members after each attempt to compare their data.

@@ -1,7 +1,5 @@
 """Builds the node of a state machine that keeps its state in memory."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...config import Settings

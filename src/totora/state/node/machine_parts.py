@@ -3,12 +3,10 @@
 One function builds them for each kind of state machine; `plugin` says where those functions are.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from ...errors import RaftError
 from ...raft.api.backend import Backend, ResultQueue
@@ -31,11 +29,9 @@ from ..replica.context import Context
 from ..replica.replica import Replica
 from ..supervision.supervisor import Supervisor
 from .optional_parts import Admitting, Executing, Migrations
+lazy from ..stored.file_checker import FileChecker
 
-if TYPE_CHECKING:
-    from ..stored.file_checker import FileChecker
-
-ConfirmRead: TypeAlias = Callable[[float | None, Callable[[LogIndex | RaftError], None]], None]
+type ConfirmRead = Callable[[float | None, Callable[[LogIndex | RaftError], None]], None]
 """Asks a majority to confirm the leader. It gets a timeout in seconds, and a callback for the leader's commit index."""
 
 

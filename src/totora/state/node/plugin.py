@@ -1,28 +1,22 @@
 """Chooses the parts of a node for its kind of state machine. Each kind has a `NodeSide`, which is loaded at its first use."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from pkgutil import resolve_name
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from ...config import Settings
 from ..machine.signature import Signature
-
-if TYPE_CHECKING:
-    from ...raft.node.directory.restoring import Restore
-    from ..apply.local_machine import LocalMachine
-    from .machine_parts import MachineParts, Site
-
-LocalT = TypeVar("LocalT", bound="LocalMachine")
+lazy from ...raft.node.directory.restoring import Restore
+lazy from ..apply.local_machine import LocalMachine
+lazy from .machine_parts import MachineParts, Site
 
 _IN_MEMORY: Final = "totora.state.node.in_memory:SIDE"
 _ON_DISK: Final = "totora.state.node.on_disk:SIDE"
 
 
 @dataclass(frozen=True)
-class NodeSide(Generic[LocalT]):
+class NodeSide[LocalT: LocalMachine]:
     """What a node needs to run a kind of state machine.
 
     local_kind: the class that calls, saves and restores the state machine. Its instance is created with the `Node`.

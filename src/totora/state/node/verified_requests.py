@@ -1,7 +1,5 @@
 """`VerifiedRequests`: the requests of a node that repeats the leader's SQL, and answers only with verified rows."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from ...errors import Unavailable

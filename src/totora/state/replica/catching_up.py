@@ -4,8 +4,6 @@ A quarantined node still votes. If it is the only running member with the latest
 up only from its log. Without that log, a majority would run and commit nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

@@ -3,8 +3,6 @@
 Both share the interpreter, so a save at full speed delays every write. A paced one rests after each group of pieces.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

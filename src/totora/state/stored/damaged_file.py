@@ -1,7 +1,5 @@
 """`DamagedFile`: lets a node refuse calls after a failed check of its file, while another voter can serve them."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

@@ -3,8 +3,6 @@
 A rebuild repeats the entries after the last snapshot. Only the SQLite that has applied them is sure to give the same rows.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...raft.system.platforms import processors_differ

@@ -4,8 +4,6 @@ If any two members differ, one of the followers differs from the leader. So only
 It also announces its scripts, because the handshake admits a member whose later migrations differ.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

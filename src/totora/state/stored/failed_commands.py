@@ -3,8 +3,6 @@
 A stop records them too. The next successful command makes the record needless, so a busy node does not write it.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from ...raft.node.node_context import NodeContext

@@ -1,7 +1,5 @@
 """Tells the failures of a machine's storage from the errors of its commands, if its `is_storage_failure` is None."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...class_names import encoded_as

@@ -1,16 +1,12 @@
 """`Jobs`: passes commands and queries from the event loop to the thread of a stored machine."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TypeVar, cast
+from typing import cast
 
 from ...errors import LocalFailure
 from ...version_numbers import program_of
 from .failures import FileChanged
 from .local import LocalStored
-
-T = TypeVar("T")
 
 
 def stop_node(error: BaseException) -> None:
@@ -27,7 +23,7 @@ class Jobs:
     def __init__(self, local: LocalStored, guard: Callable[..., None]) -> None:
         self._local, self._guard = local, guard
 
-    def submit(
+    def submit[T](
         self,
         job: Callable[[], T],
         done: Callable[[T], None],

@@ -1,7 +1,5 @@
 """`StoredLongCalls`: names a call while it occupies the thread of a stored machine, because it may never end."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

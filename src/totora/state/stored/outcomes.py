@@ -3,8 +3,6 @@
 Small commands may return large values from the disk, so the size of a batch does not limit that of its results.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from ...errors import CommandFailed

@@ -4,8 +4,6 @@ The file of a learner is a read-only copy, in which each transaction must see a 
 while the rows may be wrong, and while it builds the file again. A voter hides it only while it opens it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial

@@ -4,8 +4,6 @@ A query begins after its read index is applied, and the machine commits only wha
 linearizable, even if it sees a run of commands whose end the event loop has not noticed yet.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Final
 

@@ -1,18 +1,14 @@
 """`Readers`: what a stored machine offers if its queries can run beside its commands. Only `SqliteMachine` does."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
-from typing import NamedTuple, Protocol, TypeVar
-
-T = TypeVar("T")
+from typing import NamedTuple, Protocol
 
 
 class QueryGroup(Protocol):
     """Queries that one thread runs in a row. They share a state, so all must be ready before the first begins."""
 
-    def run(self, method: Callable[[object], T], query: object) -> T:
+    def run[T](self, method: Callable[[object], T], query: object) -> T:
         """Call `method` with a query, on one committed state of the data.
 
         Raises its errors, and CallInterrupted if the query is interrupted.

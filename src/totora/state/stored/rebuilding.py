@@ -4,8 +4,6 @@ That follows a change by another program. Old commands are then a replay, just a
 If the saved state is unusable, the node stops, and its next start has no file either.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

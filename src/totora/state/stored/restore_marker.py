@@ -1,7 +1,5 @@
 """`RestoreMarker`: remembers across a crash that a stored machine has not finished a restore."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from contextlib import contextmanager
 from typing import Final

@@ -1,7 +1,5 @@
 """`StoredGate`: asks a stored machine for the results of commands from before this start, when a client repeats a request."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """`SqliteHooks`: what a `SqliteMachine` gives its node beyond the methods of `totora.stored`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from typing import Final, NamedTuple

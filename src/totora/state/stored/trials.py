@@ -4,8 +4,6 @@ The entry of the version directly follows the state of the trial, so the migrati
 `migration_timeout_s` limits a trial only for a class with methods, because released programs with `apply` need longer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final, NoReturn

@@ -1,7 +1,5 @@
 """`Upkeep`: the parts that watch the data of a stored machine while its node runs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Final
 

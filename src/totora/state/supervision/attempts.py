@@ -4,12 +4,10 @@ The leader notes a call in a file before it executes it. Between calls, the file
 effects, because appending those needs memory and disk space too. So a start finds the call during which the process has ended.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import deque
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from ...errors import CommandInterrupted, StorageError
 from ...ports import CrashNote
@@ -31,13 +29,13 @@ Each note costs a system call. If the previous process may have ended during a c
 
 _MIGRATION: Final = 1 << 63
 
-Call: TypeAlias = tuple[int, int]
+Call = tuple[int, int]
 """The identity of a call: a session and a sequence number, 0 and the ID of a timer, or a program and its version.
 
 The second number is never 0.
 """
 
-RefuseBlocker: TypeAlias = Callable[["Attempts", Call, str], CommandInterrupted]
+type RefuseBlocker = Callable[["Attempts", Call, str], CommandInterrupted]
 
 _CURRENT: Final = struct.Struct("<QQ112s")
 _ENDED: Final = struct.Struct("<QQQ")

@@ -1,7 +1,5 @@
 """`CallScope`: how code in a supervised thread learns that it was abandoned."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 

@@ -9,8 +9,6 @@ the call was abandoned. A command that every replica executes is not interrupted
 lines.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property, partial

@@ -9,11 +9,9 @@ The history of one key is weakened in steps, as long as no order of its operatio
 Each step only allows more results, so the remaining part is impossible in the complete history, too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import dataclass, replace
-from typing import Final, TypeAlias
+from typing import Final
 
 from .linearizability import _ABSENT, Call, _call_of, _Search, _Undecided
 from .operations import Operation
@@ -26,7 +24,7 @@ After it, that simplification is skipped, so the reported part may be larger tha
 
 TRIALS_MAX: Final = 1_000
 
-_Calls: TypeAlias = "list[Call[Hashable]]"
+type _Calls = list[Call[Hashable]]
 
 _SOMETHING_ELSE: Final[Hashable] = ("something else", "that no operation names")
 

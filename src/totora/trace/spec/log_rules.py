@@ -5,8 +5,6 @@ with the write that makes it durable; the configuration in force; and AdvanceCom
 here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from ...version_numbers import program_of

@@ -1,21 +1,19 @@
 """`State`: the state of all servers in the specification, with their logs, their durable data and their promises."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from ..records import BatchRef, EntryId
 from .rules import Violation
 
-Message: TypeAlias = dict[str, Any]
+Message = dict[str, Any]
 """A message that was sent or received, in the format of a trace."""
 
 # -- logs
 
-Voters: TypeAlias = tuple[frozenset[int], frozenset[int]]
+type Voters = tuple[frozenset[int], frozenset[int]]
 
 
 class Log:

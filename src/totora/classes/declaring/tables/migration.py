@@ -1,7 +1,5 @@
 """Runs a migration of a transactional object as one transaction, in steps if it is called for each row of a table."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """How a program uses the state outside of any call: before an object is in use, or in a unit test."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import islice
 from sys import getrefcount

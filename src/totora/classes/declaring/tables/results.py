@@ -1,7 +1,5 @@
 """Lets a method return tables and their ranges, as a plain class returns dictionaries. Its caller gets dictionaries."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import reduce
 from operator import or_

@@ -1,7 +1,5 @@
 """`Store`: the typed view of one `StoredTable`, through which each transaction reads and changes its rows."""
 
-from __future__ import annotations
-
 import reprlib
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress

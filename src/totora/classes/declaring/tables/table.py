@@ -1,11 +1,9 @@
 """`Table`: the mapping through which commands and queries use many rows, and `TableView`: a range of its keys."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, MutableMapping, ValuesView
 from itertools import islice
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn, Self, TypeVar, TypeVarTuple, cast, overload
+from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn, Self, cast, overload
 
 from ....errors import ConfigurationError, InvalidRequest
 from ....rules import Rule
@@ -20,12 +18,7 @@ from ...values.hints import SHOWN_MAX
 from ...values.key_type import KeyType
 from .store import Store
 
-K = TypeVar("K")
-V = TypeVar("V")
-F = TypeVar("F")
-Fields = TypeVarTuple("Fields")
-
-_NO_DEFAULT: Final = object()
+_NO_DEFAULT = sentinel("_NO_DEFAULT")
 
 _ONLY_AS_ATTRIBUTE: Final = (
     "a table exists only in a transactional object: annotate an attribute, as in `accounts: Table[str, Account]`, "
@@ -34,7 +27,7 @@ _ONLY_AS_ATTRIBUTE: Final = (
 _ONLY_IN_CLASS: Final = "declare an index in the body of the class, after `name: Table[K, V] = Table()`"
 
 
-class TableView(Mapping[K, V]):
+class TableView[K, V](Mapping[K, V]):
     """The rows of a `Table` whose keys are in a range, in the order of the keys.
 
     `Table.range` and `Table.prefix` return one.
@@ -176,7 +169,7 @@ class TableView(Mapping[K, V]):
         return {key: get(key) for key in islice(following, min(limit, draft.count))}
 
 
-class Table(TableView[K, V], MutableMapping[K, V]):
+class Table[K, V](TableView[K, V], MutableMapping[K, V]):
     """A mutable mapping in the order of its keys, for an attribute of a `Transactional` class::
 
         class Ledger(Transactional):
@@ -205,10 +198,10 @@ class Table(TableView[K, V], MutableMapping[K, V]):
         return cast(Self, DeclaredTable())
 
     @overload
-    def index(self, fields: Callable[[V], tuple[*Fields]]) -> Index[K, V, *Fields]: ...  # pyright: ignore[reportOverlappingOverload]
+    def index[*Fields](self, fields: Callable[[V], tuple[*Fields]]) -> Index[K, V, *Fields]: ...  # pyright: ignore[reportOverlappingOverload]
 
     @overload
-    def index(self, fields: Callable[[V], F]) -> Index[K, V, F]: ...
+    def index[F](self, fields: Callable[[V], F]) -> Index[K, V, F]: ...
 
     def index(self, fields: Callable[[V], Any]) -> Any:
         """Declare an `Index` in the body of the class. The function only names one field, or a tuple of them::
@@ -222,10 +215,10 @@ class Table(TableView[K, V], MutableMapping[K, V]):
         raise ConfigurationError(_ONLY_IN_CLASS)
 
     @overload
-    def unique(self, fields: Callable[[V], tuple[*Fields]]) -> Index[K, V, *Fields]: ...  # pyright: ignore[reportOverlappingOverload]
+    def unique[*Fields](self, fields: Callable[[V], tuple[*Fields]]) -> Index[K, V, *Fields]: ...  # pyright: ignore[reportOverlappingOverload]
 
     @overload
-    def unique(self, fields: Callable[[V], F]) -> Index[K, V, F]: ...
+    def unique[F](self, fields: Callable[[V], F]) -> Index[K, V, F]: ...
 
     def unique(self, fields: Callable[[V], Any]) -> Any:
         """Declare an `Index` that allows no duplicates. The function names the fields, as for `index`::
@@ -335,7 +328,7 @@ class DeclaredTable:
         return "Table()"
 
 
-class _Keys(KeysView[K]):
+class _Keys[K](KeysView[K]):
     def __init__(self, view: TableView[K, Any]) -> None:
         super().__init__(view)
         self._view: Final = view
@@ -347,7 +340,7 @@ class _Keys(KeysView[K]):
         return reversed(self._view)
 
 
-class _Values(ValuesView[V]):
+class _Values[V](ValuesView[V]):
     def __init__(self, view: TableView[Any, V]) -> None:
         super().__init__(view)
         self._view: Final = view
@@ -359,7 +352,7 @@ class _Values(ValuesView[V]):
         return map(itemgetter(1), self._view._items(reverse=True))
 
 
-class _Items(ItemsView[K, V]):
+class _Items[K, V](ItemsView[K, V]):
     def __init__(self, view: TableView[K, V]) -> None:
         super().__init__(view)
         self._view: Final = view

@@ -1,7 +1,5 @@
 """`ObjectsApplier`: an applier that also stores effects, and gives a thread to the steps that run the user's code."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

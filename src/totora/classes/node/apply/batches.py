@@ -1,7 +1,5 @@
 """`RecordedBatches`: applies the calls whose effects the leader has recorded."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice

@@ -4,8 +4,6 @@ A later linearizable or lease read sees their effects, because it waits for its 
 key, imports, and calls with more than 16 KiB of effects are answered when they are applied.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

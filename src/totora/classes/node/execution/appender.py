@@ -1,10 +1,8 @@
 """`Appender`: appends effects with their calls. Large effects take several iterations of the event loop."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
@@ -19,7 +17,7 @@ from ....types import LogIndex, Term
 from ...store.effects import RangeItem, encode_effects, pieces_of
 from .answers import Answers
 
-Basis: TypeAlias = tuple[Term, int, int]
+Basis = tuple[Term, int, int]
 """The term, version and feature level with which calls were executed (`EffectsProposed.basis`)."""
 
 

@@ -1,7 +1,5 @@
 """`Job`: executes the calls that the leader has chosen, for one short stretch of time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """`Runner`: runs the jobs of a leader, most of them in a thread, and abandons a job at the time limit."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """`ShortCommands`: the commands that the leader executes on its event loop, which saves two changes of thread."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...effects.recorder import Role, roles_of

@@ -7,10 +7,8 @@ whether there is such a state, and whether it has effects that are not appended 
     any stage -> `Executor._drop_state` -> NoState
 """
 
-from __future__ import annotations
-
 from collections import deque
-from typing import ClassVar, Final, TypeAlias
+from typing import ClassVar, Final
 
 from msgspec import Struct
 
@@ -27,7 +25,7 @@ The copy is also renewed after `RENEW_CALLS` calls, but in both cases only once 
 the memory that only the old copy holds.
 """
 
-Origin: TypeAlias = tuple[Basis, int]
+Origin = tuple[Basis, int]
 """The term, version and feature level, and the number of restores of this node.
 
 The leader's private copy of the state is valid only while all stay the same.
@@ -112,4 +110,4 @@ class Executing(Struct):
         return Ready(self.origin, self.recorder, self.call_count)
 
 
-Stage: TypeAlias = NoState | CatchingUp | Ready | Executing
+type Stage = NoState | CatchingUp | Ready | Executing

@@ -3,8 +3,6 @@
 Labels are names from the program, never from a request or the data. So their number is fixed at the start.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from typing import Any, Final, NamedTuple

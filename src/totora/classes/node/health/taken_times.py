@@ -1,7 +1,5 @@
 """`TakenTimes`: measures for how long workers have had their jobs, because jobs store no time."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import islice
 from typing import Final

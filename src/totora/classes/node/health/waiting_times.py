@@ -1,7 +1,5 @@
 """`WaitingTimes`: measures for how long the jobs of a queue have waited, because jobs store no time."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from operator import itemgetter
 from typing import Final

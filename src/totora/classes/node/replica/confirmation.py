@@ -1,7 +1,5 @@
 """`Confirmation`: lets a leader find out that a majority has the same state as itself."""
 
-from __future__ import annotations
-
 from ....state.replica.full_comparison import ATTEMPT_INTERVALS
 from ....state.replica.replica import Replica
 from ....types import LogIndex

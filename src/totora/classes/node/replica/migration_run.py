@@ -1,7 +1,5 @@
 """`MigrationRun`: runs the migrations of a `TentativeMigration` in a thread, and abandons them at the time limit."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

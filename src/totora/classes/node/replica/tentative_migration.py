@@ -11,8 +11,6 @@ The migrations run in a thread (`migration_run`). On the event loop, a long one 
 election, and the same would happen to each next leader.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

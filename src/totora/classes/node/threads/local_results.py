@@ -1,7 +1,5 @@
 """`LocalResults`: decodes results for callers in the node's process (docs/appendix/design/execution.md#slow-calls)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field

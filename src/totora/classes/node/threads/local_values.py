@@ -9,15 +9,13 @@ If earlier deliveries of a job use all threads that one job may have, the next w
 decoding may take another TTL, even beyond the timeout of `take`. Exceeding either limit counts as a delivery.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict, defaultdict
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ....errors import NodeStopped, Unavailable
 from ....raft.api.backend import Backend
@@ -25,8 +23,6 @@ from ....raft.api.futures import new_future
 from ....state.supervision.naming import Activity
 from ....state.supervision.supervisor import SupervisedCall, Supervisor, Terms
 from ....types import FAR_NS, LogIndex
-
-R = TypeVar("R")
 
 THREADS_MAX: Final = 16
 """The maximum number of decoding threads for each object. A shared limit would let one object stop the others.
@@ -113,7 +109,7 @@ class LocalValues:
         self._has_stopped = False
         supervisor.on_stop.append(self._stop)
 
-    def run(self, owner: str, decode: Callable[[], R], timeout_s: float | None) -> asyncio.Future[R]:
+    def run[R](self, owner: str, decode: Callable[[], R], timeout_s: float | None) -> asyncio.Future[R]:
         deadline_ns = self._backend().deadline_ns(timeout_s)
         decoding = _Decoding(owner, decode, FAR_NS)
         self._add(decoding)
@@ -130,7 +126,7 @@ class LocalValues:
                 "further job: correct the code that decodes them"
             )
 
-    async def run_job(self, owner: str, id: int, decode: Callable[[], R], limit_ns: int) -> R:
+    async def run_job[R](self, owner: str, id: int, decode: Callable[[], R], limit_ns: int) -> R:
         """Decode a job in a thread, within `limit_ns`.
 
         If earlier deliveries of the job use all its threads, this first waits up to `limit_ns` for one of them.

@@ -1,7 +1,5 @@
 """`TaskRunner`: runs a `Task` in a thread if it may run code of the user, and otherwise on the event loop."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

@@ -7,8 +7,6 @@ order. Only a leader that executes commands pauses timers. Decoding the argument
 its run, and counts in the same way. Timers of other commands wait for that for about a second at most.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import islice
 from typing import Final

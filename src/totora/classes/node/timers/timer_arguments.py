@@ -3,13 +3,11 @@
 A timer whose check reaches the time limit is not executed, because that would hang too. Paused timers are not checked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from itertools import takewhile
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from ....ports import Clock
 from ....schema.matching import Mismatch
@@ -27,7 +25,7 @@ STUCK_NS_MAX: Final = 1_000_000_000
 A quarter of the time limit of commands applies instead if that is shorter.
 """
 
-Due: TypeAlias = list[tuple[int, str]]
+type Due = list[tuple[int, str]]
 """The IDs of timers, each with the name of its command, in the order in which they fire."""
 
 

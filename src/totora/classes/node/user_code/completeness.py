@@ -1,7 +1,5 @@
 """Decides whether a snapshot is known to restore all data of a program. In doubt it is not, which costs a replay."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import is_dataclass

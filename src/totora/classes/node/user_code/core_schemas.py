@@ -4,8 +4,6 @@ The tables follow `pydantic_core.core_schema`. They name only what is known to c
 node or a new key makes a class unknown, and never harmless. Nothing here imports pydantic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from operator import attrgetter
 from types import FunctionType

@@ -1,7 +1,5 @@
 """The code of the user that runs when a value is decoded: `__post_init__`, and the validators of attrs classes."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import zlib

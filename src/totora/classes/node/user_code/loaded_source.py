@@ -1,7 +1,5 @@
 """Finds the source of a function, and makes sure that it is the source of the code that this process has loaded."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import linecache

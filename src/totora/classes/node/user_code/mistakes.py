@@ -5,8 +5,6 @@ transactional objects cannot undo or prevent: changes of plain objects by a quer
 in attributes that are not stored.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 import threading
@@ -20,7 +18,7 @@ from itertools import count, takewhile
 from pathlib import Path
 from traceback import walk_stack, walk_tb
 from types import FrameType
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from ....errors import LocalFailure, describe_error
 from ....raft.api.pending import warning_of_dropped_calls
@@ -44,9 +42,7 @@ from ...plain.unsaved import observe
 from ...transactions.running import HERE
 from ...transactions.sent_records import WATCHERS, watching
 from ...values.attributes import Attribute, state_of
-
-if TYPE_CHECKING:
-    from ....state.determinism.interception import Report, Source
+lazy from ....state.determinism.interception import Report, Source, intercepted
 
 BUDGET_S: Final = 2.0
 SHARE: Final = 0.1
@@ -147,8 +143,6 @@ class _Checks:
         self._found: Final[list[_Mistake]] = []
         self._budget_s, self._refilled_s = BUDGET_S, time.monotonic()
         if objects.program.plain_classes or execute_on == "all":
-            from ....state.determinism.interception import intercepted
-
             with intercepted(lambda source, frame: None):
                 # The first interception searches all modules. Do that now, or the first command would be reported as
                 # slow.
@@ -210,8 +204,6 @@ class _Checks:
         Clocks and random functions are replaced only during the command, because tools such as freezegun replace them
         too.
         """
-        from ....state.determinism.interception import intercepted
-
         name, thread, outer = kind.message.__name__, threading.get_ident(), sys._getframe().f_code
 
         def listen(source: Source, frame: FrameType) -> Report | None:

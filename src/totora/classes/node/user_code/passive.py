@@ -19,8 +19,6 @@ Some code of the user gets no thread:
 * default factories that look constant, because a schema stores their values.
 """
 
-from __future__ import annotations
-
 import enum
 import gc
 import inspect

@@ -2,8 +2,6 @@
 (docs/appendix/design/execution.md#slow-calls).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import cache, partial

@@ -14,8 +14,6 @@ node decodes the values only if its checksum is new, because a value that was un
 restart.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain

@@ -8,10 +8,6 @@ record: the name of a class of stored values.
 removed_in: the version that has removed the name. It is in force.
 """
 
-from __future__ import annotations
-
-from typing import TypeAlias
-
 from msgspec import Struct
 
 from ....schema.compatibility import Difference
@@ -201,10 +197,10 @@ class QueueAddedTooLate(Struct, frozen=True):
     name: str
 
 
-Addition: TypeAlias = NameAdded | VersionAdded
+Addition = NameAdded | VersionAdded
 """The additions that a release can make to what the log has recorded. Alone, they never get it refused."""
 
-Problem: TypeAlias = (
+Problem = (
     AdditionMissing
     | ValueFieldMissing
     | FieldMissing
@@ -230,4 +226,4 @@ Problem: TypeAlias = (
 )
 """The kinds of differences from the log for which a release may be refused."""
 
-Edit: TypeAlias = Addition | Problem
+Edit = Addition | Problem

@@ -3,8 +3,6 @@
 It compares types, never values. `usability` checks the values about which types say too little.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Finds how a release changes the stored type of one attribute, or of the values of a `Dict` or `Set`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Builds the message and remedy for each difference between a release and the log. `judging` decides on refusals."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from typing import Final, assert_never
 

@@ -1,10 +1,8 @@
 """`Exports`: the states that clients are reading from this node. Nothing here is replicated."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 from ....errors import InvalidRequest
 from ...store.containers.pages import page_of
@@ -22,7 +20,7 @@ PIECE_BYTES: Final = 4 << 20
 IDLE_NS: Final = 600_000_000_000
 """An export ends if the log gets this much older without a request for a page, because its client may be gone."""
 
-Page: TypeAlias = tuple[tuple[int, Record], ...]
+Page = tuple[tuple[int, Record], ...]
 """A page of an export: records, each with the position of its source in the request. An empty page is the end."""
 
 

@@ -1,7 +1,5 @@
 """Finds what an export leaves out, because the node's release does not declare all of the stored data."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from ....schema.catalog import VALUES

@@ -3,13 +3,11 @@
 Nodes use the records of a source. Clients use its types.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property, partial
 from itertools import chain, islice, repeat
-from typing import Any, Final, TypeAlias, get_args
+from typing import Any, Final, get_args
 
 from ....errors import InvalidRequest
 from ....raft.wire.entries import EntryCodec
@@ -41,7 +39,7 @@ from ...values.unset_fields import completed
 from ...values.written.before_rules_7 import checks_of
 from ...values.written.check import Checks
 
-Record: TypeAlias = tuple[bytes, bytes, int]
+Record = tuple[bytes, bytes, int]
 """An exported record: its encoded key and value, and the nanoseconds until it expires, or 0 for never."""
 
 NO_KEY: Final = b""

@@ -4,8 +4,6 @@ A client sends a long value in several entries. Only the leader joins them, and 
 whole record. So no snapshot has chunks, and the client sends them again to a new leader.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final
 

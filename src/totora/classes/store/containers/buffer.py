@@ -3,8 +3,6 @@
 Unlike a bytearray, it becomes bytes without a copy.
 """
 
-from __future__ import annotations
-
 from io import BytesIO
 
 __all__ = ["BytesIO"]

@@ -3,18 +3,14 @@
 `next(iter(items))` passes the slots of all deleted items, so it makes draining a dictionary quadratic.
 """
 
-from __future__ import annotations
-
 from collections import deque
-from typing import Final, Generic, Self, TypeVar
-
-V = TypeVar("V")
+from typing import Final, Self
 
 OUTDATED_MAX: Final = 64
 """A `Fifo` rebuilds its queue of keys when the discarded keys in it outnumber the live ones by more than this."""
 
 
-class Fifo(Generic[V]):
+class Fifo[V]:
     """A first-in, first-out queue.
 
     items: part of the caller's state, which is changed in place.

@@ -1,14 +1,12 @@
 """`Rows`: encoded values in the order of their keys, with copies that cost almost nothing."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from gc import is_tracked
 from itertools import islice
 from operator import lt
 from sys import maxsize
-from typing import Any, Final, Protocol, TypeAlias, cast
+from typing import Any, Final, Protocol, cast
 
 from .untracking import untrack, untrack_key
 
@@ -17,7 +15,7 @@ CHUNK_MAX: Final = 512
 _UNTRACKED_MIN: Final = 32
 """The number of rows from which a chunk is hidden from the garbage collector. Smaller ones cost it too little."""
 
-Span: TypeAlias = tuple[list[Any], list[bytes]]
+Span = tuple[list[Any], list[bytes]]
 """Neighbouring keys in their order, and their rows."""
 
 

@@ -4,8 +4,6 @@ A full collection stops all threads while it visits each tracked object and each
 every list. But those in `Rows` are never part of a cycle, so their reference counts alone free them, tracked or not.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from gc import is_tracked
 from typing import Final

@@ -1,7 +1,5 @@
 """Cursors for paging: the position in an index with a checksum, as text that can go into a URL."""
 
-from __future__ import annotations
-
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from contextlib import suppress
 from zlib import crc32

@@ -1,7 +1,5 @@
 """`Declaration`: an index in the body of a class. Its function runs once, to find the names of the indexed fields."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from operator import attrgetter
 from types import FunctionType

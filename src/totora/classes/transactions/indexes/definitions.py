@@ -3,13 +3,11 @@
 An entry is a *head*, which consists of the packed fields, followed by the packed key of the row.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
 from operator import attrgetter
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from zlib import crc32
 
 import msgspec
@@ -25,7 +23,7 @@ from ...schema.reading import Reading
 from .declaration import Declaration
 from .ordering import NONE, Order, bare, key_form, key_packer, order_of
 
-Fields: TypeAlias = Any
+Fields = Any
 """A partly decoded row, which has the indexed fields as its attributes."""
 
 

@@ -1,7 +1,5 @@
 """`Entries`: the contents of all indexes of a table. They are updated and copied together with its `Rows`."""
 
-from __future__ import annotations
-
 from itertools import compress
 from operator import attrgetter
 from typing import Any, Final

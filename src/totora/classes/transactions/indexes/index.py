@@ -1,13 +1,11 @@
 """`Index`: the records of a table in the order of some of their fields, and `Page`: a part of them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass
 from datetime import datetime
 from itertools import chain
 from operator import itemgetter
-from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar, TypeVarTuple, cast, overload
+from typing import Any, ClassVar, Final, Protocol, cast, overload
 
 from msgspec import Raw
 
@@ -26,15 +24,6 @@ from .ordering import END, NONE, SOME, TEXT_END
 from .own_changes import index_for_command
 from .unique import not_unique, unreadable_rows
 
-K = TypeVar("K")
-V = TypeVar("V")
-A = TypeVar("A")
-B = TypeVar("B")
-C = TypeVar("C")
-D = TypeVar("D")
-Fields = TypeVarTuple("Fields")
-Rest = TypeVarTuple("Rest")
-
 
 class IndexedStore(Protocol):
     """The stored rows of a table (`tables.store.Store`)."""
@@ -48,12 +37,12 @@ class IndexedStore(Protocol):
 
     def draft(self) -> Draft: ...
 
-    def within_call(self, items: Iterator[V]) -> Iterator[V]: ...
+    def within_call[V](self, items: Iterator[V]) -> Iterator[V]: ...
 
 
 @encoded_as("totora.machines.transactions.indexes.index:Page", "totora.machines.indexes.index:Page")
 @dataclass
-class Page(Generic[V]):
+class Page[V]:
     """Records from `Index.page`. A query can return it. Its cursors are text that can go into a URL.
 
     items: the records, in the direction of the call.
@@ -80,7 +69,7 @@ class Page(Generic[V]):
         return read
 
 
-class Index(Generic[K, V, *Fields]):
+class Index[K, V, *Fields]:
     """The records of a table in the order of some fields, and then of their keys. `Table.index` and `Table.unique` declare one.
 
     `where`, `range` and `prefix` select a part of it, and copy nothing. A loop gives the records, `reversed` gives them from the
@@ -112,16 +101,20 @@ class Index(Generic[K, V, *Fields]):
     # -- selecting
 
     @overload
-    def where(self: Index[K, V, A, *Rest], a: A, /) -> Index[K, V, *Rest]: ...
+    def where[A, *Rest](self: Index[K, V, A, *Rest], a: A, /) -> Index[K, V, *Rest]: ...
 
     @overload
-    def where(self: Index[K, V, A, B, *Rest], a: A, b: B, /) -> Index[K, V, *Rest]: ...
+    def where[A, B, *Rest](self: Index[K, V, A, B, *Rest], a: A, b: B, /) -> Index[K, V, *Rest]: ...
 
     @overload
-    def where(self: Index[K, V, A, B, C, *Rest], a: A, b: B, c: C, /) -> Index[K, V, *Rest]: ...
+    def where[A, B, C, *Rest](
+        self: Index[K, V, A, B, C, *Rest], a: A, b: B, c: C, /
+    ) -> Index[K, V, *Rest]: ...
 
     @overload
-    def where(self: Index[K, V, A, B, C, D, *Rest], a: A, b: B, c: C, d: D, /) -> Index[K, V, *Rest]: ...
+    def where[A, B, C, D, *Rest](
+        self: Index[K, V, A, B, C, D, *Rest], a: A, b: B, c: C, d: D, /
+    ) -> Index[K, V, *Rest]: ...
 
     def where(self, first: Any, /, *others: Any) -> Any:
         """Select the records whose indexed fields have these values. None is a value too.
@@ -134,7 +127,9 @@ class Index(Generic[K, V, *Fields]):
             head += self._packed(depth := depth + 1, value)
         return Index(self._store, self._index, depth + 1, head, head + END)
 
-    def range(self: Index[K, V, A, *Rest], start: A | None = None, stop: A | None = None) -> Index[K, V]:
+    def range[A, *Rest](
+        self: Index[K, V, A, *Rest], start: A | None = None, stop: A | None = None
+    ) -> Index[K, V]:
         """Select the records whose next indexed field is `start` or greater, and less than `stop`.
 
         The next field is the first one that `where` has not used. A bound of None leaves that end open. A field that is
@@ -145,7 +140,9 @@ class Index(Generic[K, V, *Fields]):
         last = END if stop is None else self._packed(self._depth, stop)
         return self._between(first, first if first == NONE else last)
 
-    def prefix(self: Index[K, V, str, *Rest] | Index[K, V, str | None, *Rest], text: str) -> Index[K, V]:
+    def prefix[*Rest](
+        self: Index[K, V, str, *Rest] | Index[K, V, str | None, *Rest], text: str
+    ) -> Index[K, V]:
         """Select the records whose next indexed field, after those used by `where`, begins with this text."""
         stem = self._packed(self._depth, text)
         if self._index.orders[self._depth].declared is not str or stem == NONE:

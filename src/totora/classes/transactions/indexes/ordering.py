@@ -1,7 +1,5 @@
 """Turns the values of fields into bytes with the same order. No result is the beginning of another, so they can be joined."""
 
-from __future__ import annotations
-
 import math
 import struct
 from collections.abc import Callable, Iterable
@@ -10,13 +8,13 @@ from datetime import UTC, date, datetime, timedelta
 from enum import Enum
 from itertools import repeat
 from operator import add, attrgetter
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 from msgspec import UNSET
 from msgspec import inspect as mi
 
-Pack: TypeAlias = Callable[[Any], bytes]
+type Pack = Callable[[Any], bytes]
 
 NONE: Final = b"\0"
 """The encoding of None and NaN in an index. It sorts before all other values."""

@@ -1,7 +1,5 @@
 """`OwnChanges`: the indexes as one command sees them, with the records that it has assigned, deleted or changed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import compress
 from operator import attrgetter, is_not

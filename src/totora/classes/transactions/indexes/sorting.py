@@ -1,11 +1,9 @@
 """`Sorter`: sorts the entries of an index in pieces. One sort of a million would stop all other threads for a second."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable
 from operator import itemgetter
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from ....state.machine.steps import Steps
 from ...store.containers.rows import Rows
@@ -15,7 +13,7 @@ PIECE_ENTRIES: Final = 8_192
 
 _SAMPLE_STEP: Final = 128
 
-_Run: TypeAlias = tuple[list[bytes], list[Any]]
+type _Run = tuple[list[bytes], list[Any]]
 """Some index entries that are sorted together, and the keys of their rows."""
 
 

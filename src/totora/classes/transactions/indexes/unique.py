@@ -3,8 +3,6 @@
 A duplicate is new if a row has got values that it did not have before, and another row has them afterwards too.
 """
 
-from __future__ import annotations
-
 import reprlib
 from collections.abc import Callable, Collection, Iterator
 from itertools import groupby

@@ -5,8 +5,6 @@ Nothing here may change its effect.
 Rows are compared with `==` inside sets, keys and `Any`. Jobs, events and timers are not compared, but rewritten.
 """
 
-from __future__ import annotations
-
 import reprlib
 from collections.abc import Callable, Iterable
 from datetime import datetime, time

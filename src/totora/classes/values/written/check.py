@@ -5,8 +5,6 @@ test never refuses a value. It leaves records with `__post_init__`, constraints 
 Any exception of a record's own code is a refusal, also `RecursionError` and `SystemExit`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextvars import ContextVar

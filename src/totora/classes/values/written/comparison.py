@@ -1,7 +1,5 @@
 """`Comparison`: finds where a decoded value differs from the one that was encoded, so that the write is refused."""
 
-from __future__ import annotations
-
 import reprlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet

@@ -1,7 +1,5 @@
 """`MessageCodec`: encodes the jobs, events and calls of timers that a transactional command creates."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Decodes the attributes of objects, with the values, jobs, timers and outcomes that they keep as bytes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from functools import cached_property
 from typing import Any, Final, NamedTuple, get_args
@@ -64,7 +62,7 @@ class View(NamedTuple):
             return msgspec.to_builtins(
                 dict(value) if hasattr(value, "frozen") else value, str_keys=True, enc_hook=_other
             )
-        except (TypeError, ValueError, RecursionError):
+        except TypeError, ValueError, RecursionError:
             # The value contains itself, or has dictionary keys that msgspec cannot convert to text.
             return self.decoded()
 

@@ -1,7 +1,5 @@
 """`EffectsFormat`: decodes what a call did at the leader, for `totora log`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import cache
 from typing import Any, Final, cast, get_args

@@ -1,7 +1,5 @@
 """The extension of `totora log` for replicated objects: it decodes their calls and effects."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 

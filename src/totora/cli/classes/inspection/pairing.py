@@ -1,7 +1,5 @@
 """`EffectsOfCalls`: finds the effects that belong to each call of a log."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....classes.store.changes import Change

@@ -1,7 +1,5 @@
 """`TypedCallReader`: decodes the arguments of calls with the types of the user's objects."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final

@@ -1,9 +1,7 @@
 """Divides records into batches that fit into an entry."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
-from typing import Final, TypeVar
+from typing import Final
 
 from ....classes.program.records.records import CHANGES_MAX
 from ....classes.program.records.sources import Record, Source
@@ -11,14 +9,12 @@ from ....config import Settings
 from ....facade.service.service import Service
 from .plan import Write
 
-T = TypeVar("T")
-
 _CHANGE_BYTES: Final = 32
 _ENTRY_BYTES: Final = 64
 """The most bytes that the encoding adds to an entry. `_CHANGE_BYTES` is the same for each record in it."""
 
 
-def batches(
+def batches[T](
     items: Iterable[T], size: Callable[[T], int], limit_bytes: int, records: Callable[[T], int] = lambda _: 1
 ) -> Iterator[list[T]]:
     """Divide items into batches of at most `limit_bytes` and `CHANGES_MAX` records, in their order.

@@ -1,7 +1,5 @@
 """`Cluster`: a connection to the records of a running cluster, whose types are those of the user's objects here."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress

@@ -1,14 +1,12 @@
 """The difference between two values in their JSON form, field by field."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import Any
 
 from ....classes.program.records.sources import Source
 from ...support.text import to_json
 
-ABSENT: Final = object()
+ABSENT = sentinel("ABSENT")
 
 
 def shown_value(source: Source, value: bytes) -> Any:

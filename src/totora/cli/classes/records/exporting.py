@@ -1,14 +1,12 @@
 """The part of `totora export` that writes the records of objects."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Callable, Generator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import IO, Any, TypeAlias
+from typing import IO, Any
 
 import click
 
@@ -32,7 +30,7 @@ from .line_memory import LINE_MEMORY_MIB, excess_mib
 from .omissions import lacked_note, omitted, omitted_state
 from .sqlite_file import sqlite_file
 
-_Page: TypeAlias = Sequence[tuple[Source, Record]]
+type _Page = Sequence[tuple[Source, Record]]
 
 
 def export_records(

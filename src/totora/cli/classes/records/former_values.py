@@ -3,8 +3,6 @@
 A replay of the log in this process finds these values.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from itertools import groupby

@@ -1,7 +1,5 @@
 """`History`: the committed log of a cluster, as far back as a backup and the members have it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress

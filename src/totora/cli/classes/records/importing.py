@@ -8,8 +8,6 @@ For a unique index, the client asks which rows hold the values that it wants. It
 up its values. Up to 1,000 rows that exchange values go into one entry.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
@@ -310,7 +308,7 @@ class Import:
                 positions = await self._cluster.write(
                     changes, is_forced=self._choices.is_forced, piece_bytes=piece_bytes
                 )
-            except (InvalidRequest, VersionTooNew):
+            except InvalidRequest, VersionTooNew:
                 self.is_writing = False
                 raise
             self.is_writing = False

@@ -10,8 +10,6 @@ An import of lines from an earlier state cannot let the user choose. So it overw
 warns.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -270,7 +268,7 @@ class LaterChanges:
 
         try:
             self._touches.add(known())
-        except (ValueError, LookupError, TypeError):
+        except ValueError, LookupError, TypeError:
             self.gap = f"these objects cannot read entry {index:,}"
         if has_touched and is_undone:
             self._undone_writers.add(command)

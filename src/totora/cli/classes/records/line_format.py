@@ -3,8 +3,6 @@
 {"object":"Ledger","attribute":"accounts","key":"ann","value":{"cents":500},"exported":"9f3c..."}
 """
 
-from __future__ import annotations
-
 import re
 import time
 from base64 import b64decode, b64encode

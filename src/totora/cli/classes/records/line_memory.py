@@ -1,7 +1,5 @@
 """The memory that an import needs for a line. It is estimated first, so that a wrong file cannot fill the memory."""
 
-from __future__ import annotations
-
 import mmap
 import re
 from itertools import islice

@@ -1,7 +1,5 @@
 """`Mistake`: the entries that the user wants to undo."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 

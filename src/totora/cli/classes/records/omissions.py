@@ -1,7 +1,5 @@
 """Finds the objects, attributes and fields that an export leaves out, so that the user can be told."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from ....classes.declaring.events import event_logs_of

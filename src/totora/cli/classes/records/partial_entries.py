@@ -4,8 +4,6 @@ Such an entry was one transaction, so its records may depend on each other, like
 has added.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`PastLines`: decides which lines of `totora export --at` may return to their cluster, and says what that means."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`Plan`: the checked records of an import or an undo, in a temporary database on disk, so that they need no memory."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager

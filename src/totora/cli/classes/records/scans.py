@@ -1,7 +1,5 @@
 """`Scans`: the entries that have fetched so many rows of a table that the log names only the table."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from typing import NamedTuple
 

@@ -1,11 +1,9 @@
 """How the keys or values of one type become the cells of an SQL table (docs/appendix/reference/exports.md)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime, time, timedelta
 from enum import Enum
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from msgspec import inspect as mi
 
@@ -14,7 +12,7 @@ from ....schema.json_scalars import dump
 from ....schema.json_values import JsonForm
 from ....schema.type_info import RecordInfo, TextType, type_info
 
-Cell: TypeAlias = int | float | str | bytes | None
+Cell = int | float | str | bytes | None
 
 _JSON: Final = "JSON"
 _TEXTS: Final = (mi.StrType, mi.UUIDType, mi.DecimalType, mi.DateTimeType, mi.DateType, mi.TimeType, TextType)

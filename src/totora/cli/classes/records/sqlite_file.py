@@ -3,8 +3,6 @@
 Values reach SQLite only as parameters, and names only through `_Names`. So neither can become a part of a statement.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Generator, Sequence
 from contextlib import closing, contextmanager

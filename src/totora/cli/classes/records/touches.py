@@ -1,7 +1,5 @@
 """`Touches`: the entries that have assigned, deleted or fetched each record since a point, in a temporary database."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """`UndoReport`: prints the plan of an undo, as text or as JSON."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Any, Final

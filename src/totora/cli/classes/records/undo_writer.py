@@ -6,11 +6,9 @@ user keeps conflicts, a further entry puts the value back. Readers may see the f
 `Dict` loses its expiry.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from secrets import token_bytes
-from typing import Final, Literal, NamedTuple, TypeAlias
+from typing import Final, Literal, NamedTuple
 
 from ....classes.program.records.sources import DictSource
 from ....errors import InvalidRequest, NotUnique, VersionTooNew
@@ -25,7 +23,7 @@ from .plan import Write
 from .touches import Touch, Touches
 from .uniqueness import Uniqueness
 
-Resolution: TypeAlias = Literal["keep", "keep-written", "overwrite"]
+type Resolution = Literal["keep", "keep-written", "overwrite"]
 
 KEEPING: Final = ("keep", "keep-written")
 PROTECTING_FETCHES: Final = (None, "keep")
@@ -241,7 +239,7 @@ class UndoWriter:
         self.is_writing = True
         try:
             changed = await self._cluster.undo(id, writes, self._piece_bytes)
-        except (InvalidRequest, VersionTooNew):
+        except InvalidRequest, VersionTooNew:
             self.is_writing = False
             raise
         self.is_writing = False

@@ -7,8 +7,6 @@ never below an existing row. Each of its records names the entry that it takes b
 so an undo can be repeated.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections import Counter

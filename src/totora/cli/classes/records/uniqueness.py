@@ -1,9 +1,7 @@
 """`Uniqueness`: finds the planned rows that unique indexes would refuse, and an order in which they accept the others."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Container, Iterable, Iterator, Mapping, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 from ....classes.program.records.records import CHANGES_MAX
 from ....classes.program.records.sources import Source
@@ -15,7 +13,7 @@ from .plan import Plan, Write
 
 _SAME_VALUE: Final = "FROM uniques AS own JOIN uniques AS other USING (source, name, head)"
 
-_Claim: TypeAlias = tuple[int, tuple[str, bytes]]
+type _Claim = tuple[int, tuple[str, bytes]]
 """A value that a planned row needs in a unique index: the number of its write, the name of the index, and the value."""
 
 

@@ -1,7 +1,5 @@
 """`Authorizer`: finds the user of a call, and checks the right that `methods` requires for it."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from ....errors import RaftError

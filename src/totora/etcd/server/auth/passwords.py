@@ -1,7 +1,5 @@
 """Hashes and checks passwords, without slowing down the node."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import hmac
@@ -14,12 +12,10 @@ from functools import partial
 from importlib import import_module
 from importlib.util import find_spec
 from types import ModuleType
-from typing import Final, TypeVar
+from typing import Final
 
 from ....errors import ConfigurationError
 from ...wire.status import Code, EtcdError
-
-T = TypeVar("T")
 
 HASH_N, HASH_R, HASH_P = 1 << 14, 8, 1
 """Parameters of scrypt (RFC 7914). A hash takes about 50 ms and 16 MiB."""
@@ -117,7 +113,7 @@ class Passwords:
         salt = hashlib.sha256(stored.encode()).hexdigest()[:21] + "."
         return _bcrypt(password, (stored[:7] + salt).encode())
 
-    async def _in_thread(self, compute: Callable[[], T]) -> T:
+    async def _in_thread[T](self, compute: Callable[[], T]) -> T:
         await self._hashing.acquire()
         # The thread continues after a cancellation, so only its end releases the lock.
         running = asyncio.get_running_loop().run_in_executor(None, compute)

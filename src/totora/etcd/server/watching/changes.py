@@ -1,7 +1,5 @@
 """`next_change`: lets a call of the server wait for a change of keys."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from functools import partial

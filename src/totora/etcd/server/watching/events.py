@@ -3,8 +3,6 @@
 One revision can delete all keys. So nothing is kept for each event, and nothing is encoded until there is room for it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from io import BytesIO
 from typing import Final

@@ -1,7 +1,5 @@
 """`GuardedWatches`: a stream of watches that lasts only while its user has the rights, and its member keeps up."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Callable

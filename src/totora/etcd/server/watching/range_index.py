@@ -1,12 +1,10 @@
 """`RangeIndex`: finds the ranges that contain a key, without looking at all of them."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Iterator
 from itertools import chain
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 NO_END: Final = b"\0"
 """The end with which etcd's API marks a range that has no upper limit."""
@@ -18,10 +16,8 @@ An item is in each section that its range covers, so overlapping ranges can need
 items go into one list, and `at` looks at each of them.
 """
 
-T = TypeVar("T")
 
-
-class RangeIndex(Generic[T]):
+class RangeIndex[T]:
     """Finds the items whose range of keys contains a given key.
 
     The bounds of all ranges divide the keys into sections, and each section lists the items that cover it.

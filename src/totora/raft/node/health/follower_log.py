@@ -1,7 +1,5 @@
 """`FollowerLog`: removes the log that a node keeps only for its followers, before that log fills its disk."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -3,8 +3,6 @@
 One node cannot tell whose network connection is at fault. So this only raises an alarm, and never moves the leadership.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from typing import Final, NamedTuple

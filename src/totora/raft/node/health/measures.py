@@ -1,7 +1,5 @@
 """`Measures`: durations and events of a running node, for monitoring."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter, deque
 from typing import Any, Final, NamedTuple

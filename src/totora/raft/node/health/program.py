@@ -1,7 +1,5 @@
 """`ProgramState`: what a node knows about the command that `totora run` starts beside it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`RecentCount`: how much a counter has risen lately."""
 
-from __future__ import annotations
-
 from collections import deque
 
 

@@ -1,7 +1,5 @@
 """`StuckLog`: finds out whether a leader's entries do not reach its followers, although its heartbeats do."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....types import NodeId

@@ -4,8 +4,6 @@ A round of heartbeats for reads, a write of the log and a change of thread each 
 first takes the requests that have arrived while it handled the previous ones, and all of them share those steps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 from weakref import ref

@@ -1,7 +1,5 @@
 """The reasons why a try to run a transaction has failed, and the errors of `sqlite3` that the program gets."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....class_names import encoded_as

@@ -1,7 +1,5 @@
 """`Connections`: the parts of a node that serve SQL connections. A client never loads this module."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """`Confirmer`: tells the worker processes of this host when the node's file is current. It never waits for a worker."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -7,8 +7,6 @@ The process must have asked for that confirmation after all of these moments:
 3. `VALID_NS` ago. Only this condition uses a clock.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from itertools import count
 from typing import Final, NamedTuple, Self

@@ -3,8 +3,6 @@
 All threads of the process share the socket and its answers.
 """
 
-from __future__ import annotations
-
 import select
 import socket
 import sys

@@ -5,8 +5,6 @@ It hands one out after the node has confirmed that the file is current, and clos
 A thread watches them, because a read keeps the node from reusing its WAL, and an open file keeps its space when it is replaced.
 """
 
-from __future__ import annotations
-
 import atexit
 import logging
 import os

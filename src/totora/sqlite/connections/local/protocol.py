@@ -6,8 +6,6 @@
 In any doubt, the node closes the socket. So an answer also shows that the file is still that of the greeting.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

@@ -1,7 +1,5 @@
 """`AcceptedReplay`: remembers which differences an operator has accepted, because each start may repeat the replay."""
 
-from __future__ import annotations
-
 import zlib
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """`ProvenanceKeeper`: knows whether the state of this node is a copy, and whether a change may explain a difference."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from ....types import LogIndex, NodeId

@@ -4,8 +4,6 @@ A node that has gone back to an earlier program starts from the last checkpoint 
 commands of the later one again. The later checkpoint still records what was acknowledged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from itertools import chain

@@ -9,8 +9,6 @@ member in any case, and saves both states with its own program:
 If no member offers its state, there is no trial, and other bytes count as another state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

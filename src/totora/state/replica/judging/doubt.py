@@ -5,8 +5,6 @@ another if it includes the other's first doubted command, and its own doubt begi
 docs/design/divergence.md#replays has the invariants.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Literal, NamedTuple
 

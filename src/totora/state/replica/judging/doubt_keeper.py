@@ -5,8 +5,6 @@ a confirmation, which takes effect only when that entry is applied, so that no c
 docs/design/divergence.md#replays has the invariants.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, Protocol
 

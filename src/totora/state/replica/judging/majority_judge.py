@@ -8,8 +8,6 @@ operator chooses one. If each node trusted the leader's checksum entry instead, 
 out of service.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -6,8 +6,6 @@ only an operator removes it. If such files take too much room, the node refuses 
 The other copies are *routine*: ordinary deploys cause them, and must need no operator. So each displaces the oldest one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from contextlib import closing
 from functools import partial

@@ -5,8 +5,6 @@
 This happens before the node listens. Afterwards it continues as if it had restored the checkpoint.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterator
