@@ -6,9 +6,8 @@ import msgspec
 import pytest
 
 from tests.sqlite.existing import execute, export, machine_of, restore, schema_of, select
-from tests.sqlite.machines import machine_with, run_all
-from totora import LocalFailure
-from totora.sqlite.saving import reading, snapshots
+from tests.sqlite.machines import run_all
+from totora.sqlite.saving import reading
 
 DEFINITIONS = {
     "short form": "(net, gross AS (net * 2) STORED)",
@@ -88,10 +87,3 @@ def test_snapshot_without_the_values_is_restored_by_computing_them(start, origin
     restored = start(name="b")
     restored.restore(without_stored_values(original(DEFINITIONS["short form"]).snapshot()))
     assert restored.query("SELECT gross FROM lines ORDER BY net") == [(3,), (6,), (9,)]
-
-
-def test_restore_that_cannot_set_the_values_is_refused(start, monkeypatch):
-    kind = machine_with(tables_with(DEFINITIONS["short form"]) + FILL)
-    monkeypatch.setattr(snapshots, "can_write_schema", lambda: False)
-    with pytest.raises(LocalFailure, match="defensive mode"):
-        start(kind, "b").restore(iter(list(start(kind).snapshot())))

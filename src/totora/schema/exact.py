@@ -258,7 +258,9 @@ def _parts(measured: _Measured, form: tuple[str, str], parts: dict[Any, _Classes
     source = f"lambda value: {' and '.join(conditions)} and {' + '.join(sizes)}"
     code = _compile(source, __file__, "eval").co_consts[0]
     names = {f"name{at}": key for at, key in enumerate(parts)}
-    return FunctionType(code.replace(co_names=tuple(map(names.get, code.co_names, code.co_names))), scope)
+    return FunctionType(
+        code.replace(co_names=tuple(map(names.get, code.co_names, code.co_names, strict=False))), scope
+    )
 
 
 def _is_only_data(info: mi.StructType | mi.DataclassType) -> bool:

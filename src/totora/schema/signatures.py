@@ -1,6 +1,6 @@
 """Reads the signatures and annotations of users' code, without requiring that the names in them exist.
 
-Since Python 3.14, an annotation is evaluated when it is read. It may name a class that is not defined yet, or that is
+Python evaluates an annotation when it is read. It may name a class that is not defined yet, or that is
 imported only under `TYPE_CHECKING`. `inspect.signature` and `__annotations__` then raise NameError, so read users'
 functions and classes only through this module. `hints.resolved` is for annotations whose types are needed.
 """

@@ -40,7 +40,7 @@ class Overview:
         rows = [["node", "role", "term", "leader", "committed", "log"]]
         rows += [self._row(host, logs.get(id, ())) for id, host in self._world.hosts.items()]
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-        lines = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
+        lines = ["  ".join(map(str.ljust, row, widths, strict=False)).rstrip() for row in rows]
         if cut := self._links(lambda link: link.cut):
             lines.append(f"cut: {cut}")
         if held := self._links(lambda link: link.held):

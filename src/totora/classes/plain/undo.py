@@ -28,7 +28,9 @@ class _Field(NamedTuple):
     former: list[Any]
 
     def is_unchanged(self) -> bool:
-        return all(map(is_, map(getattr, self.records, repeat(self.name), repeat(UNSET)), self.former))
+        return all(
+            map(is_, map(getattr, self.records, repeat(self.name), repeat(UNSET)), self.former, strict=False)
+        )
 
     def apply(self) -> None:
         for record, former in zip(self.records, self.former, strict=True):
@@ -47,7 +49,7 @@ class _Items(NamedTuple):
         if isinstance(now[0], set | bytearray):
             return now == self.former
         has_same_sizes = list(map(len, now)) == list(map(len, self.former))
-        return has_same_sizes and all(map(is_, _inside(now), _inside(self.former)))
+        return has_same_sizes and all(map(is_, _inside(now), _inside(self.former), strict=False))
 
     def apply(self) -> None:
         for collection, former in zip(self.collections, self.former, strict=True):

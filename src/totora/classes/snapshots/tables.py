@@ -92,7 +92,9 @@ class TableCapture:
         if len(former) == 1 and former[0][0] == keys:
             former_rows = former[0][1]
             for at in (
-                () if former_rows == rows else compress(range(len(rows)), map(is_not, rows, former_rows))
+                ()
+                if former_rows == rows
+                else compress(range(len(rows)), map(is_not, rows, former_rows, strict=False))
             ):
                 self._removed.add(keys[at], former_rows[at])
                 self._added.add(keys[at], rows[at])

@@ -288,12 +288,12 @@ class Draft:
         if self._keeps_scans and len(values) < SCAN_KEPT_MAX and self._scanned_bytes < SCAN_KEPT_BYTES_MAX:
             if keys[0] not in values or keys[-1] not in values:
                 self._scanned_bytes += sum(map(len, rows))
-            decoded = map(values.setdefault, keys, decoded)
+            decoded = map(values.setdefault, keys, decoded, strict=False)
         else:
             if (codec := self.store.codec).may_change:
                 self.scanned = self.scanned or Scanned(codec.changing, codec.is_flat)
                 decoded = self.scanned.noting(decoded)
-            decoded = map(values.get, keys, decoded)
+            decoded = map(values.get, keys, decoded, strict=False)
         # Without `strict`, a StopIteration from the code of a record would silently shorten the scan.
         return zip(keys, decoded, strict=True)
 

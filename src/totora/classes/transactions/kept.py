@@ -173,7 +173,7 @@ def require_unchanged(watched: Watched, drafts: Collection[Draft], stored_ids: C
 
 def _differ(values: list[Any], counts: list[int], parts: list[Any]) -> bool:
     counts_now, parts_now = _parts(values)
-    return counts_now != counts or any(map(is_not, parts_now, parts))
+    return counts_now != counts or any(map(is_not, parts_now, parts, strict=False))
 
 
 def _parts(values: list[Any]) -> tuple[list[int], list[Any]]:

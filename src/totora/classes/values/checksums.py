@@ -212,7 +212,7 @@ def _add_chunk(sums: _Sums, column: _Column, values: list[Any], seeds: list[int]
     """Add the hashes of these values to their checksum, and yield the fields and items inside them to add next."""
     for kind, positions in positions_by_class(values).items():
         group, variant = list(map(values.__getitem__, positions)), column.layout.get(kind)
-        hashes = list(map(crc32, _encoded(group, variant), map(seeds.__getitem__, positions)))
+        hashes = list(map(crc32, _encoded(group, variant), map(seeds.__getitem__, positions), strict=False))
         sums.add_values(column.place, sum(hashes))
         if variant is not None:
             yield from _inside(sums, column, variant, group, hashes)
@@ -241,15 +241,15 @@ def _inside(
     for branch in variant.branches:
         place = column.place
         if branch.stored is None:
-            owners = chain.from_iterable(map(repeat, hashes, map(len, values)))
+            owners = chain.from_iterable(map(repeat, hashes, map(len, values), strict=False))
             positions = chain.from_iterable(range(start, start + len(each)) for each in values)
             seeds: Iterator[int] = owners
             if branch.access is Access.VALUES:
                 keys = encoded_keys(variant.branches[0], values, has_fields=column.has_key_fields)
-                sums.add_order(place, sum(map(crc32, keys, positions)))
-                seeds = map(crc32, keys, owners)
+                sums.add_order(place, sum(map(crc32, keys, positions, strict=False)))
+                seeds = map(crc32, keys, owners, strict=False)
             elif branch.access is Access.ITEMS and column.is_ordered:
-                seeds = map(crc32, map(_ENCODE, positions), owners)
+                seeds = map(crc32, map(_ENCODE, positions), owners, strict=False)
         else:
             place = place.of_field(variant, branch)
             seeds = map(crc32, repeat(_ENCODE(branch.stored)), hashes)

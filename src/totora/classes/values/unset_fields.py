@@ -89,7 +89,7 @@ def _completed_items(value: Any) -> Any:
     is_mapping = isinstance(value, Mapping)
     former = [*value, *value.values()] if is_mapping else list(value)
     items = list(map(_completed, former))
-    if all(map(is_, items, former)):
+    if all(map(is_, items, former, strict=False)):
         return value
     for base in tuple, frozenset:
         if isinstance(value, base):

@@ -52,7 +52,7 @@ class Result(NamedTuple):
         titles = list(map(escape, self.columns))
         for group in self.groups():
             widths = (max(map(_width_of, column)) for column in zip(*group, strict=True))
-            titles = list(map(str.ljust, titles, widths))
+            titles = list(map(str.ljust, titles, widths, strict=False))
         print(*table(titles, [], [], width_max=COLUMN_WIDTH_MAX, colorful=is_colorful(sys.stdout)))
         for group in self.groups():
             rows = [list(map(_as_literal, row)) for row in group]

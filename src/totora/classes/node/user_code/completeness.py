@@ -142,7 +142,7 @@ class Completeness:
 
 
 def _are_identical(one: Sequence[object], other: Sequence[object]) -> bool:
-    return len(one) == len(other) and all(map(is_, one, other))
+    return len(one) == len(other) and all(map(is_, one, other, strict=False))
 
 
 def _enum_members(kind: type) -> list[Enum]:

@@ -183,7 +183,10 @@ class Rows:
 
         This is fast if there are no indexes, and the keys are sorted and greater than all others, as in a restore.
         """
-        is_in_order = all(map(lt, keys, islice(keys, 1, None))) and [*self._chunks[-1].keys[-1:]] < keys[:1]
+        is_in_order = (
+            all(map(lt, keys, islice(keys, 1, None), strict=False))
+            and [*self._chunks[-1].keys[-1:]] < keys[:1]
+        )
         if self.derived is not None or not is_in_order:
             for key, row in zip(keys, rows, strict=True):
                 self.put(key, row)

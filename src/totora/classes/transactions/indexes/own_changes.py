@@ -127,7 +127,7 @@ class _Watched:
         changed: list[Any] = []
         for get, column in self._columns:
             if (now := list(map(get, self._records))) != column:
-                changed += compress(self.keys, map(is_not, now, column))
+                changed += compress(self.keys, map(is_not, now, column, strict=False))
         return changed
 
     def put(self, key: Any, record: object) -> None:

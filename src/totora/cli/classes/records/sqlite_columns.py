@@ -93,7 +93,7 @@ class KeyColumns:
     def cells(self, key: Any) -> list[Cell]:
         shown = self._form.shown(key)
         if self._is_tuple:
-            return list(map(Column.cell, self.columns, key, shown))
+            return list(map(Column.cell, self.columns, key, shown, strict=False))
         return [self.columns[0].cell(key, shown)]
 
 
