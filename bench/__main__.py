@@ -5,8 +5,6 @@ Exits with 1 if one of them failed. The results of the others are kept.
 The run ends after --minutes; give a slow machine more.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Sequence

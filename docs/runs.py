@@ -1,7 +1,5 @@
 """Scripts of the runs on the page 'Raft by watching'. The documentation plays them with real nodes whenever it is built."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 

@@ -1,9 +1,5 @@
 """A replicated bank, and a client with a bug that only faults reveal: see docs/guide/testing-your-machine.md."""
 
-from __future__ import annotations
-
-from typing import TypeAlias
-
 import msgspec
 
 from totora import Node, NotAppended, OutcomeUnknown
@@ -29,7 +25,7 @@ class Balance(msgspec.Struct, frozen=True, tag="balance"):
     account: str
 
 
-Command: TypeAlias = Deposit | Transfer
+type Command = Deposit | Transfer
 
 
 class Bank:
@@ -64,7 +60,7 @@ async def pay_again(node: Node[Command], number: int) -> None:
         try:
             await node.apply(Transfer("ann", "bob", 1), timeout_s=1)
             return
-        except (NotAppended, OutcomeUnknown):
+        except NotAppended, OutcomeUnknown:
             pass
 
 
@@ -74,5 +70,5 @@ async def pay_once(node: Node[Command], number: int) -> None:
         try:
             await node.apply(Transfer("ann", "bob", 1, number), timeout_s=1)
             return
-        except (NotAppended, OutcomeUnknown):
+        except NotAppended, OutcomeUnknown:
             pass

@@ -5,8 +5,6 @@ needs the same version of totora: otherwise, its runs are reported as failed. A 
 next call continues after an interruption.
 """
 
-from __future__ import annotations
-
 from concurrent.futures import Executor
 from pathlib import Path
 

@@ -128,7 +128,7 @@ async def assign_shards(node: Member) -> None:
                         found = await node.query(NextVacancy())
                         assert isinstance(found, Vacancy)
                         await node.apply(Assign(found.shard, found.worker, lead.token))
-                    except (NotYet, NotAppended, OutcomeUnknown):
+                    except NotYet, NotAppended, OutcomeUnknown:
                         await asyncio.sleep(0.1)
 
 

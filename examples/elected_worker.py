@@ -6,8 +6,6 @@ It needs a cluster of `totora serve`. Each step records the worker's fencing tok
 written one in the meantime.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -9,8 +9,6 @@ The consumer stores its position in the same transaction as its work, so it hand
 position to the log. Every member reads it there, and trims its own log.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 import sys

@@ -6,8 +6,6 @@
 It needs a cluster of `totora serve`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

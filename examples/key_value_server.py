@@ -9,8 +9,6 @@
 `GET /` shows the status of a node, and `--id 2` starts only that node. There is no login, so it listens on loopback.
 """
 
-from __future__ import annotations
-
 import argparse
 import signal
 import subprocess

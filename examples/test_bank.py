@@ -1,7 +1,5 @@
 """Tests the bank under faults. One of the tests fails, and `pytest examples/test_bank.py` prints the seed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from typing import Any
 

@@ -5,8 +5,6 @@
 Kill the process that prints the ticks, and another one continues with a higher token. Ctrl-C stops all of them.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import os

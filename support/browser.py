@@ -1,7 +1,5 @@
 """Drives a page in headless Chromium through the DevTools protocol over a pipe. No port is opened, no driver is needed."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Runs servers of etcd's API as separate processes: nodes of totora, or members of etcd itself."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import urllib.request

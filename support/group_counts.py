@@ -1,7 +1,5 @@
 """Counts the work of the leader and of a follower for one group of commands, in a simulated cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Mapping

@@ -7,8 +7,6 @@ The leader then stays, and nodes do not report that they are slow. A new cluster
 killed, still elect a leader at once. Timeouts that the program sets itself are unchanged.
 """
 
-from __future__ import annotations
-
 import runpy
 import sys
 from importlib import import_module

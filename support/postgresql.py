@@ -1,7 +1,5 @@
 """Finds and runs the programs of PostgreSQL."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

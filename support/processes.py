@@ -1,7 +1,5 @@
 """Starts, signals and kills the processes of a cluster."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -4,8 +4,6 @@ Equal logs do not show that: a node that restarts has its entries before it has 
 Programs that run with an earlier release use this module too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Collection, Mapping
@@ -74,7 +72,7 @@ async def make_leader(caller: Node[Any] | Client[Any], id: int) -> int:
     while True:
         try:
             return await caller.transfer(id)
-        except (TransferFailed, Unavailable):
+        except TransferFailed, Unavailable:
             if time.monotonic() >= deadline_s:
                 raise
         await asyncio.sleep(POLL_S)

@@ -1,7 +1,5 @@
 """Paths in the source of totora, for checks that select files by their names."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,11 +1,9 @@
 """Waits for conditions, with deadlines that are exceeded only if a program hangs."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 __all__ = ["HANG_S", "eventually", "eventually_in_thread", "run"]
 
@@ -13,10 +11,7 @@ HANG_S: Final = 60.0
 LOOK_S: Final = 0.01
 
 
-T = TypeVar("T")
-
-
-def run(scenario: Awaitable[T], hang_s: float = 4 * HANG_S) -> T:
+def run[T](scenario: Awaitable[T], hang_s: float = 4 * HANG_S) -> T:
     """Call `asyncio.run` with a timeout."""
 
     async def bounded() -> T:
@@ -26,7 +21,7 @@ def run(scenario: Awaitable[T], hang_s: float = 4 * HANG_S) -> T:
     return asyncio.run(bounded())
 
 
-async def eventually(what: str, condition: Callable[[], T | None], timeout_s: float = HANG_S) -> T:
+async def eventually[T](what: str, condition: Callable[[], T | None], timeout_s: float = HANG_S) -> T:
     """Return the first true result of `condition`."""
     deadline = time.monotonic() + timeout_s
     while not (result := condition()):
@@ -35,7 +30,7 @@ async def eventually(what: str, condition: Callable[[], T | None], timeout_s: fl
     return result
 
 
-def eventually_in_thread(
+def eventually_in_thread[T](
     what: str, condition: Callable[[], T | None], timeout_s: float = HANG_S, every_s: float = LOOK_S
 ) -> T:
     """Do the same as `eventually`, without an event loop."""

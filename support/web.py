@@ -1,7 +1,5 @@
 """Closes the responses that `urllib` raises as errors."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from contextlib import contextmanager
 from urllib.error import HTTPError

@@ -1,7 +1,5 @@
 """Check the branch coverage of each layer: `python tools/coverage_bounds.py build/coverage.json`."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -6,8 +6,6 @@ It comes from a real run, but leaves out all times and rates. Those of one run w
 the same page.
 """
 
-from __future__ import annotations
-
 import io
 import re
 import subprocess

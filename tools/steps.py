@@ -12,8 +12,6 @@ The check that no test leaves anything behind runs at the end of an attempt, so 
 interrupted one. If it fails, the next attempt repeats all tests of that worker.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -39,7 +37,7 @@ def checksums() -> dict[str, int]:
     try:
         git = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
         paths = [*map(Path, subprocess.check_output(git, text=True, stderr=subprocess.DEVNULL).split("\0"))]
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         paths = []
     if Path("Makefile") not in paths:  # git does not know an unpacked source archive.
         tops = [top for top in Path().glob("[!.]*") if top.name != "build"]

@@ -4,8 +4,6 @@
 That is an error if another version of the package has the wheel. Otherwise no pin helps, and it is only reported.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tomllib

@@ -7,11 +7,9 @@ system and load. Systems that are not installed are skipped, with a message.
 `--only "read at"` measures only the linearizable reads of the libraries, and `--only append` their writes.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec.structs import asdict
 
@@ -35,7 +33,7 @@ LARGER: Final = Load("node", 256, 1024)
 DICTIONARY: Final = Load("dict", 256, 1024)
 CLIENT: Final = (Load("dict client", 256, 1), Load("dict client", 256, 64), Load("dict reads", 256, 64))
 
-Plan: TypeAlias = list[tuple[System[Session], tuple[Load, ...]]]
+type Plan = list[tuple[System[Session], tuple[Load, ...]]]
 
 PUBLISHED: Final[Plan] = [
     (Totora(), (SINGLE, *CONCURRENT)),

@@ -6,8 +6,6 @@ Both run three members with data on disk, and take turns. Prints one JSON line f
 and load. `per_cpu_s` is the number of requests for each second of processor time of all members.
 """
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Callable

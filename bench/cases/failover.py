@@ -9,8 +9,6 @@ only one runs at a time. Prints one JSON line for each trial and system. Systems
 installed are skipped, with a message.
 """
 
-from __future__ import annotations
-
 from bench.harness.folders import scratch
 from bench.harness.loads import FailoverSession, System, is_installed
 from bench.harness.options import argument_parser

@@ -5,8 +5,6 @@
 Each round has new clusters of three nodes. Prints one JSON line for each round and load.
 """
 
-from __future__ import annotations
-
 from bench.harness.loads import measure
 from bench.harness.log_loads import APPEND, APPLY, ASYNC_FOR, FOR, ONE_WATCH, QUERY, WATCHES
 from bench.harness.options import argument_parser

@@ -9,8 +9,6 @@ Each line of the output has the figures of one job, size and system, with a valu
 If a system lacks an acknowledged row, that is a failure, and those that took turns with it print no figures either.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

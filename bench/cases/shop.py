@@ -13,8 +13,6 @@ Prints one JSON line for each size, call and system, with a value for each round
 A wrong answer or a broken invariant is a failure, and no figure of that size is printed.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from bench.systems.shop.comparison import compare, plan_of, shop_parser

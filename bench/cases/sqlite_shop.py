@@ -11,8 +11,6 @@ With --round-trip-ms, methods and apply then repeat the transfers with that dela
 The output is that of `bench.shop`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from bench.systems.shop.comparison import compare, plan_of, shop_parser

@@ -6,8 +6,6 @@ Three nodes use mutual TLS, and one asyncio client writes orders with ten lines.
 Prints one JSON line for each kind of state. Its lists have a value for every two seconds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import chain
 from typing import Final

@@ -10,8 +10,6 @@ Each line of the output has the figures of one call and system, with a value for
 If a system lacks an acknowledged write, that is a failure, and those that took turns with it print no figures either.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections import Counter, defaultdict, deque

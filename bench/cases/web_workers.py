@@ -12,8 +12,6 @@ that fails is reported, and the others go on. "totora" runs a transactional clas
 class with a leader lease, and only its reads are measured.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections import deque

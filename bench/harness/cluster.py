@@ -1,7 +1,5 @@
 """Starts, controls, kills and stops node processes for benchmarks. They use loopback addresses and a real disk."""
 
-from __future__ import annotations
-
 import json
 import os
 import queue
@@ -12,7 +10,7 @@ import threading
 from collections.abc import Generator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 
@@ -28,7 +26,7 @@ __all__ = ["Answer", "Cluster", "Worker", "python", "running", "worker_processes
 ANSWER_S: Final = 60.0
 """The maximum time for an answer, in addition to the duration of the command. It is reached only if a process hangs."""
 
-Answer: TypeAlias = dict[str, Any]
+type Answer = dict[str, Any]
 
 
 def worker_processes() -> Processes:

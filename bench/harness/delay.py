@@ -1,7 +1,5 @@
 """A process that forwards TCP connections on loopback, and delays their data like a distant network."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import selectors

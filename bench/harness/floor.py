@@ -1,7 +1,5 @@
 """Measures the minimum time of a durable commit: a round trip on loopback and an fdatasync."""
 
-from __future__ import annotations
-
 import os
 import socket
 import statistics

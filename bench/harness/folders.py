@@ -1,7 +1,5 @@
 """Temporary folders for benchmarks. They are on a real disk and never in /tmp, which may be in memory."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import tempfile

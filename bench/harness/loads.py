@@ -1,13 +1,11 @@
 """The loads that are measured, the resulting figures, and the interface of the measured systems."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Collection, Iterator
 from contextlib import AbstractContextManager
 from itertools import cycle
 from pathlib import Path
-from typing import Final, Literal, Protocol, TypeAlias, TypeVar
+from typing import Final, Literal, Protocol
 
 import msgspec
 
@@ -31,7 +29,7 @@ __all__ = [
     "run_reads",
 ]
 
-Via: TypeAlias = Literal[
+type Via = Literal[
     "node",
     "dict",
     "dict client",
@@ -167,10 +165,7 @@ class FailoverSession(Protocol):
         ...
 
 
-S_co = TypeVar("S_co", covariant=True)
-
-
-class System(Protocol[S_co]):
+class System[S](Protocol):
     """A system that can be measured. missing: what is missing on this machine. Empty: nothing is missing."""
 
     @property
@@ -179,7 +174,7 @@ class System(Protocol[S_co]):
     @property
     def missing(self) -> str: ...
 
-    def start(self, folder: Path) -> AbstractContextManager[S_co]: ...
+    def start(self, folder: Path) -> AbstractContextManager[S]: ...
 
 
 def measure(system: System[Session], loads: list[Load], seconds: float, parent: Path | None) -> None:

@@ -1,7 +1,5 @@
 """The loads of the benchmark `log_uses`, by which its report also finds their results."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from bench.harness.loads import Load

@@ -3,8 +3,6 @@
 The results have a fixed size, because the memory of these processes is measured, too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os
@@ -14,7 +12,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine
 from itertools import count
 from random import random
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from totora import Client, Node, Ok, RaftError
 from totora.raft.session.requests import Result
@@ -22,9 +20,9 @@ from totora.sim.workloads.key_value import Command, Get, KeyValue, Put
 
 __all__ = ["COMMANDS", "Histogram", "KeyValueClient", "KeyValueNode", "get", "get_random", "put", "with_keys"]
 
-KeyValueNode: TypeAlias = Node[Command, Any, Any, Any]
-KeyValueClient: TypeAlias = Client[Command, Any, Any, Any]
-Answer: TypeAlias = dict[str, Any]
+type KeyValueNode = Node[Command, Any, Any, Any]
+type KeyValueClient = Client[Command, Any, Any, Any]
+type Answer = dict[str, Any]
 
 VALUES: Final = 64
 """The number of different values. They are so many that compression does not find repetitions."""

@@ -1,7 +1,5 @@
 """The output of a benchmark: results on stdout, and failures on stderr."""
 
-from __future__ import annotations
-
 import json
 import sys
 import traceback

@@ -1,7 +1,5 @@
 """The requests of the loads that read the log: passes over all its entries, and watches."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Finds another source of totora, so that it can take turns with this one: a folder, or the last release."""
 
-from __future__ import annotations
-
 import tarfile
 from pathlib import Path
 

@@ -1,12 +1,10 @@
 """Ports of a node that note when it sends, receives and writes."""
 
-from __future__ import annotations
-
 import dataclasses
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, Literal, TypeAlias, cast
+from typing import Any, Final, Literal, cast
 
 from totora import Address
 from totora.ports import Datagrams, File, Listener, Network, Ports, Stream, StreamHandler
@@ -14,7 +12,7 @@ from totora.raft.system.real import real_ports
 
 __all__ = ["STAMPS", "What", "stamped_ports"]
 
-What: TypeAlias = Literal["send", "receive", "write", "written"]
+type What = Literal["send", "receive", "write", "written"]
 
 STAMPS: Final[deque[tuple[int, What]]] = deque(maxlen=100_000)
 """When something happened in this process (CLOCK_MONOTONIC, in nanoseconds)."""

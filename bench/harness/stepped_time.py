@@ -3,8 +3,6 @@
 Heartbeats and other timers then fire equally often for each operation, however slow or busy the machine is.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

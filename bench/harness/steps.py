@@ -1,7 +1,5 @@
 """Measures what work in this process costs, and how long it keeps the event loop busy."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -1,7 +1,5 @@
 """Processor time, memory and I/O of other processes, as reported by the kernel."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import time

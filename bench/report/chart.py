@@ -1,7 +1,5 @@
 """Draws the main figures as an SVG image: one group of bars for each, below one another."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from html import escape
 from statistics import median

@@ -1,7 +1,5 @@
 """The tables of `bench.django_pages`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from bench.report.markdown import NOT_MEASURED, paragraph, table

@@ -1,7 +1,5 @@
 """The table of the ways to use the log."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from bench.harness.loads import Load

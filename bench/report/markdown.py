@@ -1,7 +1,5 @@
 """Formats paragraphs, lists and tables."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Iterable, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Fills the parts of pages that are between `<!-- bench: NAME -->` and `<!-- end -->`, and draws the charts."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Records the output of a benchmark, and the machine and the commit on which it runs."""
 
-from __future__ import annotations
-
 import json
 import os
 import platform
@@ -59,7 +57,7 @@ def _output(*command: str) -> str:
     """Return the output of a command. Empty: it is not installed, or failed."""
     try:
         return subprocess.check_output(command, cwd=ROOT, text=True, stderr=subprocess.STDOUT).strip()
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return ""
 
 

@@ -1,7 +1,5 @@
 """The result file: all measurements of one run, with its commit and hardware."""
 
-from __future__ import annotations
-
 import math
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The tables of `bench.shop` and `bench.sqlite_shop`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from bench.report.markdown import table

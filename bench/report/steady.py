@@ -1,7 +1,5 @@
 """The table of `bench.steady`, and its chart of the latency over time."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from typing import Any, Final

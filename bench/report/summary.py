@@ -1,7 +1,5 @@
 """The main figures, and the sentences about them in the README and the manual."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from statistics import median
 from typing import Final, NamedTuple

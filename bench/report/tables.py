@@ -1,10 +1,8 @@
 """Formats results as Markdown. Each function in BLOCKS gives one part of a page."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from statistics import median
-from typing import Final, TypeAlias
+from typing import Final
 
 from bench.harness.loads import read_loads
 from bench.report.django_pages import django_pages, django_transactions
@@ -20,7 +18,7 @@ from bench.report.web_workers import web_workers
 
 __all__ = ["BLOCKS"]
 
-Block: TypeAlias = Callable[[Results], str]
+type Block = Callable[[Results], str]
 
 READS: Final = frozenset(map(str, read_loads()))
 

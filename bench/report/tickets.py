@@ -1,7 +1,5 @@
 """The tables of `bench.tickets`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from bench.report.markdown import paragraph, table

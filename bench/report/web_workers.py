@@ -1,7 +1,5 @@
 """The table of `bench.web_workers`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from bench.report.markdown import table

@@ -1,7 +1,5 @@
 """Measures servers of etcd's API with default settings, under the load of etcd's client for Go."""
 
-from __future__ import annotations
-
 import base64
 import json
 import shutil

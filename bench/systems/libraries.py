@@ -1,7 +1,5 @@
 """Measures Raft libraries of other languages, through the programs in the folders `go` and `rust`."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Generator
 from contextlib import ExitStack, contextmanager

@@ -5,8 +5,6 @@ PySyncObj does not sync its data to disk.
 python -m bench.systems.pysyncobj SETUP    run a node; `PySyncObj` starts these processes and sends commands to their stdin
 """
 
-from __future__ import annotations
-
 import importlib
 import importlib.util
 import json
@@ -18,7 +16,7 @@ import time
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 from bench.harness import loads
 from bench.harness.cluster import Answer, Worker, python, worker_processes
@@ -30,7 +28,7 @@ from support.waiting import eventually_in_thread
 
 __all__ = ["PySyncObj"]
 
-Profile: TypeAlias = Literal["nobatch", "tuned"]
+type Profile = Literal["nobatch", "tuned"]
 
 PROFILES: Final[dict[str, dict[str, object]]] = {
     "nobatch": {"appendEntriesUseBatch": False},
@@ -45,7 +43,7 @@ PUT_S: Final = 0.005
 POLL_S: Final = 0.001
 """How often a restarted node checks its own state."""
 
-Command: TypeAlias = dict[str, Any]
+type Command = dict[str, Any]
 
 
 class PySyncObj:

@@ -5,8 +5,6 @@ With only a handful of tables, a benchmark would hide all costs that grow with t
 
 # pyright: basic, reportArgumentType=false
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

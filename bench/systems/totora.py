@@ -1,7 +1,5 @@
 """Measures totora: from a node's process, and from a client process over TCP."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Generator
 from contextlib import contextmanager

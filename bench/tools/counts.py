@@ -7,8 +7,6 @@ tests/raft/counts checks them. They differ slightly between versions of Python. 
 each load of the log, and then one for each number of workers that call a transactional class.
 """
 
-from __future__ import annotations
-
 import json
 
 from bench.harness.options import argument_parser

@@ -7,8 +7,6 @@ saves a snapshot from it. All settings have their defaults. Prints one JSON line
 error if there was an election, or if a cost for each MB grows by more than half with the size.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

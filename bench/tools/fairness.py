@@ -7,8 +7,6 @@ quick commands per second with the default timeout. Each runs alone, and then bo
 of the three. Exits with 1 if a target is missed.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import math
@@ -42,7 +40,7 @@ async def _modest_call(mill: Mill) -> float:
     began_s = time.monotonic()
     try:
         await mill.work(0)
-    except (NotAppended, OutcomeUnknown):
+    except NotAppended, OutcomeUnknown:
         return math.inf
     return 1e3 * (time.monotonic() - began_s)
 

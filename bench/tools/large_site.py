@@ -22,8 +22,6 @@ Names that begin with file_ are of the plain file.
     client_mib, node_mib   the peak memory of Django, and of the largest node
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import sqlite3
@@ -33,7 +31,7 @@ import time
 from collections.abc import Callable, Generator, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 from bench.harness.folders import ROOT, scratch
 from bench.harness.options import argument_parser, numbers
@@ -43,8 +41,8 @@ from bench.systems.forum.nodes import SERVICE, TIMEOUT_S, Nodes, environment
 
 __all__ = ["main"]
 
-Figures: TypeAlias = dict[str, float]
-Results: TypeAlias = Iterator[tuple[str, Figures]]
+type Figures = dict[str, float]
+type Results = Iterator[tuple[str, Figures]]
 
 POSTS_PER_MB: Final = 1_000
 

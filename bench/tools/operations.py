@@ -11,8 +11,6 @@ filling bypasses the log. Keys and values have about 16 bytes. Waiters are watch
 workers, and wait for something else. A step is the time for which no heartbeat can be sent, measured to about 1 ms.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging

@@ -12,8 +12,6 @@ with the processor time of a start and of a restore, for each of these cases:
 The other SQLite is imitated by changing the version in the file's header, and the text of one row.
 """
 
-from __future__ import annotations
-
 import random
 import sqlite3
 import sys

@@ -6,8 +6,6 @@ A command takes 20 ms, so the capacity is 50 calls per second. Calls have a time
 whatever happens to earlier ones. Prints one JSON line for each load. Exits with 1 if a target is missed.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

@@ -6,8 +6,6 @@ Each call is like a put of etcd's API: 256 bytes, a deadline of its own, and a r
 There is no network. Prints one JSON line for each round, in microseconds per call.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Final

@@ -9,8 +9,6 @@ Exits with 1 if there is an election, or if the largest size needs more than 1.5
 more than 16 MiB more memory at the client, than the smallest one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -15,8 +15,6 @@ With --crash, the node has only a log, the entries have 16 bytes, and each proce
 280,000 such writes nearly fill one segment, all of which the next start reads. That start has no target.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

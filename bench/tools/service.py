@@ -7,14 +7,12 @@ and take turns. In a task, the `Client` runs on the task's own event loop, which
 The results are medians in microseconds.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import statistics
 import time
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 from bench.harness.cluster import running
 from bench.harness.folders import scratch
@@ -25,7 +23,7 @@ from totora.raft.system.loops import new_event_loop
 
 __all__ = ["main"]
 
-Call: TypeAlias = Callable[[Dict[bytes]], object]
+type Call = Callable[[Dict[bytes]], object]
 
 IN_THREAD: Final[dict[str, Call]] = {
     "put in a thread": lambda values: values.put.wait("key", b"value"),

@@ -6,8 +6,6 @@ For the scans, one caller writes to three nodes, one call after the other. Meanw
 or one that scans the table. Prints one JSON line for each figure and round.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

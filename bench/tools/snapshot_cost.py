@@ -7,8 +7,6 @@ longest iteration of the event loop during a snapshot, of all its iterations, an
 if the longest iteration takes more than 1.5 encodings.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

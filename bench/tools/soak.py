@@ -7,8 +7,6 @@ third is compared with that of the second, for each node. Prints one JSON line f
 peaks of any node. Exits with 1 after growth, an election or a failed write, or if a third had no compaction.
 """
 
-from __future__ import annotations
-
 import sys
 from typing import Final
 
@@ -59,7 +57,8 @@ def main() -> int:
             run = measure(name, kind, options.seconds, options.folder)
             problems, nodes = problems_of(run, kind), range(len(run.samples[0]))
             peaks = {
-                field: list(map(max, *(_peaks(run, field, node) for node in nodes))) for field in RESOURCES
+                field: list(map(max, *(_peaks(run, field, node) for node in nodes), strict=False))
+                for field in RESOURCES
             }
             writes, compactions = sum(map(len, run.latencies_s)), len(run.windows_with_change("first_index"))
             emit(state=kind.title, writes=writes, compactions=compactions, **peaks, problems=problems)

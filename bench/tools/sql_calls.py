@@ -13,8 +13,6 @@ fixed step for each operation, so the counts hardly depend on the machine or its
 To count another version, put its `src` on PYTHONPATH. This needs Python 3.12 or later.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys
@@ -27,7 +25,7 @@ from functools import partial
 from itertools import count
 from pathlib import Path
 from types import CodeType, SimpleNamespace
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 import totora
 from bench.harness.options import argument_parser
@@ -44,7 +42,7 @@ WARM_UPS: Final = 10
 """The operations of each caller before the count, in which it connects, and statements are compiled."""
 
 
-Operation: TypeAlias = Callable[[], object]
+type Operation = Callable[[], object]
 
 
 class Program(NamedTuple):

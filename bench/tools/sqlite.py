@@ -9,8 +9,6 @@ compared with three processes that put the same batches into SQLite at once, and
 Prints a JSON line for each rate and each step, and on stderr what has led to each election. Exits with 1 if a target is missed.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import sys
 import time

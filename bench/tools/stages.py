@@ -8,13 +8,11 @@ stage in microseconds, on the way through the follower that answers first. The l
 entry at the same time.
 """
 
-from __future__ import annotations
-
 import json
 import statistics
 from bisect import bisect_left
 from itertools import pairwise
-from typing import Final, TypeAlias
+from typing import Final
 
 from bench.harness.cluster import running
 from bench.harness.folders import scratch
@@ -32,7 +30,7 @@ STAGES: Final = (
     "leader: until the caller continues",
 )
 
-Times: TypeAlias = dict[str, list[int]]
+type Times = dict[str, list[int]]
 """When each kind of event happened on one node, ascending."""
 
 

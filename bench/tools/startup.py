@@ -8,8 +8,6 @@ import of a node is measured, too. Exits with 1 if the import takes 60 ms or mor
 ms.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

@@ -7,8 +7,6 @@ writers sync at the same time, like the nodes of a local cluster. Prints one JSO
 result: the median of all writers.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import statistics

@@ -10,8 +10,6 @@ time, with a client for each listener. The last line is for timers that are due 
 Exits with 1 if a write costs more than 1.5 times as much as with nothing else, or if there is an election.
 """
 
-from __future__ import annotations
-
 import asyncio
 import resource
 import sys

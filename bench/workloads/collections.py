@@ -1,7 +1,5 @@
 """Operations of `Dict`, `Set` and `Counter`."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """Operations of `Etcd`, and the requests about keys and leases that only etcd's clients can send."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Awaitable, Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """Operations of the objects that use leases: `Locks`, `Barriers` and `Queue`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from bench.workloads.workload import TTL_NS, TTL_S, Operation, Workload, drain

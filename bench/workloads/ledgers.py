@@ -1,7 +1,5 @@
 """The same ledger as a plain class and as a transactional one, each also in a later version with a migration."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, ClassVar, Final

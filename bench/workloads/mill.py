@@ -1,7 +1,5 @@
 """A service with one command that takes as long as its caller says."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Mapping

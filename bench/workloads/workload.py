@@ -1,7 +1,5 @@
 """What the benchmark of operations needs to know about one kind of object."""
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterator

@@ -1,7 +1,5 @@
 """Runs commands of `totora` in this process."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Generator
 from concurrent.futures import ThreadPoolExecutor

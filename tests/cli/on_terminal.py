@@ -1,7 +1,5 @@
 """Runs `totora` with its standard input as the controlling terminal, so that Ctrl-C there sends a signal."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import termios

@@ -1,7 +1,5 @@
 """Runs `totora` in separate processes: commands that end, commands that keep running, and the nodes of a cluster."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Builds the status of a node for tests."""
 
-from __future__ import annotations
-
 from totora import NodeStatus
 from totora.types import RoleName
 

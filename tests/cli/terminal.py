@@ -1,7 +1,5 @@
 """Runs a command in a pseudo-terminal."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

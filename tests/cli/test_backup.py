@@ -1,7 +1,5 @@
 """Tests `totora backup` and `totora restore`: a running cluster is copied, and a new cluster starts from the copy."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

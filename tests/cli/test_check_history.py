@@ -1,7 +1,5 @@
 """Tests `totora check-history`: its results, its output, and its messages about invalid files."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

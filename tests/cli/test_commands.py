@@ -1,7 +1,5 @@
 """Tests `append`, `log` and `status` on a running cluster, through every node and with both output formats."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

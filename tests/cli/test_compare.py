@@ -1,7 +1,5 @@
 """Tests `totora compare` with real nodes in this process."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Tests the whole demo: its output in both formats, damaged logs, signals, and that no process or file remains."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

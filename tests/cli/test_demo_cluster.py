@@ -1,7 +1,5 @@
 """Tests when the demo considers the logs of the nodes to be equal, so that it can stop the nodes and read the logs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests of the checker that the demo uses. It finds each kind of damage to a log and reports its position."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests how the demo sends its lines: each once and in order, with the last quarter after the kill."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests how the demo reports moved lines and combined damages. Simple damages are in `test_demo_damage`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """Tests the output of the demo on terminals of any size, as plain lines, and as JSON."""
 
-from __future__ import annotations
-
 import io
 import json
 import sys

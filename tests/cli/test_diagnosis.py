@@ -1,7 +1,5 @@
 """Tests the sentences of `totora status` about nodes that answer and nodes that do not, and the width of its table."""
 
-from __future__ import annotations
-
 from itertools import product
 from typing import Any
 

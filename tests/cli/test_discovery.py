@@ -1,7 +1,5 @@
 """Tests `totora node --discover` with the same options for all hosts, while processes start, fail and lose their disks."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal

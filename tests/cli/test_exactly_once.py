@@ -1,7 +1,5 @@
 """Tests that `totora append` writes each line once and in order, although leaders fail."""
 
-from __future__ import annotations
-
 import random
 import threading
 from collections.abc import Generator, Iterator

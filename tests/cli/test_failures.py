@@ -1,7 +1,5 @@
 """Tests that a failed command exits with code 1 and prints the reason as one line on stderr."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests `totora members`, `totora node --join` and the tour: members are added, moved, replaced and removed. No entry is lost."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests `totora health`, which checks a node that was started with --http."""
 
-from __future__ import annotations
-
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from threading import Thread

@@ -1,7 +1,5 @@
 """Tests `totora recover`: a cluster of three continues with one surviving node."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that Ctrl-C and SIGTERM end every command cleanly, with one line of output."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Tests `totora simulate` and `totora check-trace`: violations are reported and can be replayed, and no process remains."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """How the processes of a command end: by themselves, after signals, after a lost lock, and if a supervising process dies."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

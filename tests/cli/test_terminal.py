@@ -1,7 +1,5 @@
 """Tests commands on a terminal: typed lines, the progress bar, colours and Ctrl-C."""
 
-from __future__ import annotations
-
 import io
 import re
 from collections.abc import Iterator

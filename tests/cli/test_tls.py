@@ -1,7 +1,5 @@
 """Tests TLS on the command line: the certificate files of nodes and clients, and error messages about them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests `totora transfer` and stopping the leader: another node leads without an election timeout, and no entry is lost."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 from pathlib import Path

@@ -4,8 +4,6 @@ Where namespaces are not permitted, for example without root, the hosts are addr
 They have no systemd and no ssh, so only `make test-hosts` runs the scripts that set them up.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import socket

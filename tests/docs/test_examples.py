@@ -3,8 +3,6 @@
 A comment after an expression, as in `await seen.add("ann")    # True`, is its expected value. Text after a colon is ignored.
 """
 
-from __future__ import annotations
-
 import ast
 import asyncio
 import importlib
@@ -97,7 +95,7 @@ class Compared(ast.NodeTransformer):
         for text in (comment, comment.partition(":")[0]):
             try:
                 expected = ast.literal_eval(text)
-            except (SyntaxError, ValueError):
+            except SyntaxError, ValueError:
                 continue
             call = ast.Call(ast.Name("expect", ast.Load()), [node.value, ast.Constant(repr(expected))], [])
             return ast.copy_location(ast.Expr(call), node)

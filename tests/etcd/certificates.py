@@ -1,7 +1,5 @@
 """Certificates like those that kubeadm makes for etcd. Those of clients have no alternative names, which trustme always adds."""
 
-from __future__ import annotations
-
 import ipaddress
 from datetime import UTC, datetime, timedelta
 

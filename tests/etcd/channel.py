@@ -1,7 +1,5 @@
 """A gRPC client for many streams and large messages, which can also be slow. The library h2 takes too long for that."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from functools import cache

@@ -1,7 +1,5 @@
 """Enables authentication and logs in through the JSON API."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

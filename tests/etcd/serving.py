@@ -1,13 +1,11 @@
 """Runs clusters that serve etcd's API, and sends them requests over gRPC and JSON."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from support.long_timeouts import TIMEOUTS
 from support.ports import free_addresses
@@ -19,8 +17,6 @@ from totora.etcd.wire.message import Message
 from totora.etcd.wire.protobuf import decode, encode
 
 __all__ = ["Member", "Stream", "ask", "call", "serving", "subscribed"]
-
-M = TypeVar("M", bound=Message)
 
 
 class Member(NamedTuple):
@@ -83,7 +79,9 @@ def _path(method: str) -> str:
     return f"/{method}" if "." in method else f"/etcdserverpb.{method}"
 
 
-async def call(address: Address, method: str, request: Message | bytes, kind: type[M]) -> M | tuple[int, str]:
+async def call[M: Message](
+    address: Address, method: str, request: Message | bytes, kind: type[M]
+) -> M | tuple[int, str]:
     """Make a gRPC call, for example of `KV/Put`. Returns the response, or the code and the text of the error."""
     async with connected(address) as streams:
         data = request if isinstance(request, bytes) else encode(request)
@@ -123,7 +121,7 @@ class Stream:
         async with asyncio.timeout(HANG_S):
             return (await self._client.response(self._id)).headers
 
-    async def next(self, kind: type[M]) -> M:
+    async def next[M: Message](self, kind: type[M]) -> M:
         """Wait for the next response."""
         async with asyncio.timeout(HANG_S):
             while True:

@@ -1,7 +1,5 @@
 """Runs `totora etcd` as processes."""
 
-from __future__ import annotations
-
 import json
 import random
 import signal

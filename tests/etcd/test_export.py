@@ -1,7 +1,5 @@
 """Maintenance.Snapshot sends a consistent file while the member works, and warns about what is missing in it."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from base64 import b64decode

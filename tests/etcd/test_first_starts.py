@@ -1,7 +1,5 @@
 """Members of `totora etcd` start where those of etcd do, and a member that has lost its data does not."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import os

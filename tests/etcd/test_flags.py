@@ -1,7 +1,5 @@
 """Tests how `totora etcd` reads the flags, variables and file of etcd. No node is started."""
 
-from __future__ import annotations
-
 import shlex
 import ssl
 from pathlib import Path

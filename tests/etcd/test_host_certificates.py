@@ -1,7 +1,5 @@
 """Tests which certificates without node IDs the port of a node accepts."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 

@@ -1,7 +1,5 @@
 """Users log in at one member, and their tokens are valid at all members."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import hmac

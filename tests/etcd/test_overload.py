@@ -4,8 +4,6 @@ of the largest legal requests and slow clients on each of its ports, and still s
 With `-s`, each test prints the peak memory. MIX_SEED and MIX_STEPS choose another or a longer mix.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

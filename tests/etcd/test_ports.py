@@ -147,7 +147,7 @@ def test_client_certificates_are_optional(authority, has_authority):
             writer.write(b"GET /version HTTP/1.1\r\nhost: a\r\n\r\n")
             try:
                 return b"200" in await reader.readline()
-            except (ssl.SSLError, ConnectionError):
+            except ssl.SSLError, ConnectionError:
                 return False
 
     async def scenario():

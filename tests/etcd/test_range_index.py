@@ -1,7 +1,5 @@
 """The index of ranges, compared with a search through all of them."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

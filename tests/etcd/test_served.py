@@ -1,7 +1,5 @@
 """Members answer requests for keys, leases and members over gRPC and JSON, as etcd does."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from base64 import b64encode

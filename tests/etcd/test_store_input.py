@@ -1,7 +1,5 @@
 """Invalid requests get etcd's code and text, and change nothing."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import pytest

@@ -1,7 +1,5 @@
 """Damaged requests never raise an error within the state machine, and replicas stay equal."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

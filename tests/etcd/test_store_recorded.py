@@ -1,7 +1,5 @@
 """The store gives the same answers as etcd 3.6.14. `recorded/README.md` describes the recorded requests."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.etcd.recorded import FILES, answered, encoded_request, method_of, recorded, run

@@ -3,8 +3,6 @@
 The simulated cluster compares the results and states of all replicas, also after a restart from a snapshot.
 """
 
-from __future__ import annotations
-
 import random
 from contextlib import suppress
 

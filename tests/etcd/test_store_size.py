@@ -1,7 +1,5 @@
 """The memory that a store needs."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 import pytest

@@ -1,7 +1,5 @@
 """Users and roles: requests get the answers of etcd, and users can only do what their roles permit."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 
@@ -15,7 +13,7 @@ from totora.etcd.store.rights import Access, TokenAddRequest
 from totora.etcd.store.users import TOKENS_MAX
 from totora.etcd.wire import auth, kv
 from totora.etcd.wire.auth import PermissionType
-from totora.etcd.wire.message import M, Message
+from totora.etcd.wire.message import Message
 from totora.etcd.wire.protobuf import decode, encode
 from totora.etcd.wire.status import Code
 
@@ -32,7 +30,7 @@ def read(store: Store, method: str, request: Message, user: str = "root") -> Ans
     return store.read_as_user.direct(user, 0, method, encode(request))
 
 
-def found(kind: type[M], answer: Answer) -> M:
+def found[M: Message](kind: type[M], answer: Answer) -> M:
     assert not answer.code, answer
     return decode(kind, answer.body)
 

@@ -1,7 +1,5 @@
 """What the watches of a process get from its store."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 import pytest

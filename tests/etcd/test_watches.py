@@ -1,7 +1,5 @@
 """Watches get each change of their range once, in order, from any revision that the history contains."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

@@ -4,8 +4,6 @@
 of etcd 3.6.16.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

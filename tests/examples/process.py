@@ -1,7 +1,5 @@
 """Runs an example as a process."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Generator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The event log, in processes of its own and in the simulator."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 

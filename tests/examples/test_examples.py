@@ -1,7 +1,5 @@
 """Every example as processes of its own, with one of them killed where that is what it is about."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that each request returns a future and is sent at once, and that invalid requests return one, too."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Tests the use of nodes with several event loops and tasks, and what happens when a loop is closed or a node stops."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable

@@ -1,13 +1,10 @@
 """Tests a client of the cluster's state machine: each command has one result, whichever node answers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
-from typing import TypeAlias
 
 import msgspec
 import pytest
@@ -58,7 +55,7 @@ class AtLeast(msgspec.Struct, frozen=True):
     count: int
 
 
-Command: TypeAlias = Add | Take
+Command = Add | Take
 
 
 class Stock:
@@ -87,7 +84,7 @@ class Stock:
         return Total(query.sku, self.counts[query.sku])
 
 
-StockNode: TypeAlias = Node[Command, Total, AtLeast, Total]
+type StockNode = Node[Command, Total, AtLeast, Total]
 
 
 @asynccontextmanager

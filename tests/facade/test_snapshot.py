@@ -1,7 +1,5 @@
 """Tests snapshots on request, through a node and through a client, and their error messages."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from itertools import repeat

@@ -1,7 +1,5 @@
 """Tests of users freeze the time and patch functions."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import ExitStack
 from dataclasses import dataclass

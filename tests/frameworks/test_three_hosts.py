@@ -91,7 +91,7 @@ class Host:
             assert self.process.poll() is None
             try:
                 return self.visit()
-            except (FileNotFoundError, ConnectionRefusedError):
+            except FileNotFoundError, ConnectionRefusedError:
                 return None
 
         return eventually_in_thread("the server answers", attempt)

@@ -1,7 +1,5 @@
 """Clients for the tests of the HTTP server: HTTP/2 by the library h2, and HTTP/1.1 by h11."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncGenerator

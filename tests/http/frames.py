@@ -1,7 +1,5 @@
 """Frames of HTTP/2 for tests, also invalid ones, and a handler that records what happens."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from hpack import Encoder

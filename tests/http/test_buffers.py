@@ -1,7 +1,5 @@
 """All connections of a server share its memory for requests and responses."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.http.frames import PREFACE, Log, headers, raw

@@ -1,7 +1,5 @@
 """Compares the header blocks of HTTP/2 with those of the library hpack."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests HTTP/1.1 without a network."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Final
 

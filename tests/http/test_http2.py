@@ -1,7 +1,5 @@
 """Tests HTTP/2 without a network: with the library h2 as client, and with frames that it would not send."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import pairwise
 from typing import Final

@@ -1,7 +1,5 @@
 """Tests the HTTP server with real connections of both versions, with and without TLS."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import gc

@@ -1,7 +1,5 @@
 """Tests the TLS of the HTTP server without a network."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

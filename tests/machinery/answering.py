@@ -1,7 +1,5 @@
 """Servers that answer at an address in place of a node."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """Makes and restores backups for tests."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from pathlib import Path

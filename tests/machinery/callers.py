@@ -1,7 +1,5 @@
 """Runs the same test through a node and through a client."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 

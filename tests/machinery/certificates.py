@@ -1,14 +1,12 @@
 """A certificate authority for tests, and nodes that use its certificates."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import ssl
 from collections.abc import AsyncGenerator, Coroutine, Iterable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 import trustme
 
@@ -20,9 +18,8 @@ from totora.raft.system.tls import tls_contexts
 
 __all__ = ["Authority", "Contexts", "connection_warnings", "peer", "refusal", "run_on", "with_tls"]
 
-T = TypeVar("T")
 
-Contexts: TypeAlias = tuple[ssl.SSLContext, ssl.SSLContext]
+type Contexts = tuple[ssl.SSLContext, ssl.SSLContext]
 
 
 class Authority:
@@ -85,7 +82,7 @@ def connection_warnings(records: Iterable[logging.LogRecord]) -> list[tuple[str,
     return [(event["peer"], event["why"]) for event in fields]
 
 
-def run_on(uvloop: bool, scenario: Coroutine[Any, Any, T]) -> T:
+def run_on[T](uvloop: bool, scenario: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine on an event loop of asyncio or of uvloop. They have different implementations of TLS."""
 
     async def bounded() -> T:

@@ -1,7 +1,5 @@
 """Creates clients for tests, and inspects their connections."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Sized
 from contextlib import asynccontextmanager
 from typing import Any

@@ -1,7 +1,5 @@
 """Counts the cores that the tests can use."""
 
-from __future__ import annotations
-
 import math
 import os
 from pathlib import Path
@@ -14,6 +12,6 @@ def usable_cores(quota: Path = Path("/sys/fs/cgroup/cpu.max")) -> int:
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
     try:
         allowed_us, period_us = map(int, quota.read_text().split())
-    except (OSError, ValueError):  # Without a quota, the file is missing or says "max".
+    except OSError, ValueError:  # Without a quota, the file is missing or says "max".
         return cores
     return min(cores, math.ceil(allowed_us / period_us))

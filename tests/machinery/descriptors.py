@@ -1,7 +1,5 @@
 """Exhausts the file descriptors of this process."""
 
-from __future__ import annotations
-
 import os
 import resource
 from collections.abc import Generator

@@ -1,7 +1,5 @@
 """What a simulated disk would keep in a power failure."""
 
-from __future__ import annotations
-
 from totora.sim.env.disk import Inode, MemoryDisk
 
 

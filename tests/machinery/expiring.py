@@ -1,7 +1,5 @@
 """Certificate files for all roles of a process, one of which may be about to expire."""
 
-from __future__ import annotations
-
 import datetime as dt
 import ssl
 

@@ -5,8 +5,6 @@ of the interpreter and the exit code are real. `python -m tests.machinery.fork_s
 sockets, and ends when the other end is closed.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import gc
@@ -161,7 +159,7 @@ def end(code: int) -> None:
     try:
         sys.stdout.flush()
         sys.stderr.flush()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         sys.exit(code)
     os._exit(code & 0xFF)
 

@@ -6,8 +6,6 @@ omits the tests that a run has not reached, and the second needs the tests to ru
 Each line of the file is a report of pytest as JSON. A test whose lines are lost in a crash just runs again.
 """
 
-from __future__ import annotations
-
 import json
 import uuid
 from collections.abc import Generator

@@ -4,8 +4,6 @@ The mark of a run is a random limit of the resident memory, which every descenda
 A variable would do too, but finding it means reading the environment of every process, with its secrets.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

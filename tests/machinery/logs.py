@@ -1,7 +1,5 @@
 """Reads the log messages of nodes in this process, and the Raft log of stopped nodes."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Runs nodes on the event loop of a test."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path

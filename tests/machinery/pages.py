@@ -1,7 +1,5 @@
 """Adapts the examples of the documentation to this machine."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """Runs Python programs in separate processes. They start within milliseconds, because a fork server has imported totora."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The pytest plugin that prints the first failure at once, and lists the cases that may need the mark `slow`."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Generator
 from typing import Final

@@ -1,7 +1,5 @@
 """Seeds for tests that search random runs for a seeded bug."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 __all__ = ["starting_with"]

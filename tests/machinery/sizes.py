@@ -3,14 +3,9 @@
 A size never decides which cases exist or run. Only marks do.
 """
 
-from __future__ import annotations
-
 import os
-from typing import TypeVar
 
 __all__ = ["is_large", "sized"]
-
-T = TypeVar("T")
 
 
 def is_large() -> bool:
@@ -21,6 +16,6 @@ def is_large() -> bool:
     return value == "1"
 
 
-def sized(*, small: T, large: T) -> T:
+def sized[T](*, small: T, large: T) -> T:
     """Return the size for this run, for example in `range(sized(small=20, large=2_000))`."""
     return large if is_large() else small

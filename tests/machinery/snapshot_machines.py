@@ -3,8 +3,6 @@
 A command is a number. Each machine counts its commands in `count`, and keeps their numbers in `items`.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Iterable

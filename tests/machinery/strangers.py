@@ -1,7 +1,5 @@
 """Raw connections to a node, and a node for tests with them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -5,8 +5,6 @@ are few values, and a new key after about 128 operations. A client waits for eac
 counts as unknown.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

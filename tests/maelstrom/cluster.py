@@ -5,8 +5,6 @@ have no faults and no delay, as if both ran on one machine, because a delay woul
 exact times also depend on the scheduler of the operating system.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools
@@ -17,7 +15,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 import msgspec
 
@@ -29,7 +27,7 @@ INIT_S: Final = 10.0
 UNREAD_BYTES_MAX: Final = 16 << 20
 """The maximum size of unread input of a node. Above it, messages to the node are dropped."""
 
-Distribution: TypeAlias = Literal["constant", "uniform", "exponential"]
+Distribution = Literal["constant", "uniform", "exponential"]
 
 _PACKET: Final = msgspec.json.Decoder(Packet)
 _OBJECT: Final = msgspec.json.Decoder(dict[str, Any])

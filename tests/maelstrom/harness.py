@@ -11,8 +11,6 @@ Exit codes:
     130  Ctrl-C
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -6,12 +6,10 @@ The node and the harness use them. Keys and values can be any JSON. They are nor
 equal text.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from enum import IntEnum
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -86,7 +84,7 @@ class Datagram(msgspec.Struct, frozen=True, tag="totora"):
     datagram: str
 
 
-Request: TypeAlias = Init | Read | Write | Cas | Datagram
+Request = Init | Read | Write | Cas | Datagram
 
 
 class Reply(msgspec.Struct, frozen=True, omit_defaults=True):

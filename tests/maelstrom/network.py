@@ -1,7 +1,5 @@
 """A network for `Node` that sends its datagrams as Maelstrom messages, so that Maelstrom tests the same node as in production."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

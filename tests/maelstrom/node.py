@@ -9,8 +9,6 @@ Without --data, the log is kept in memory, which is only safe if no node is kill
 restarted without its log. If a majority is restarted, it creates a new, empty cluster.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

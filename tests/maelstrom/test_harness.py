@@ -1,7 +1,5 @@
 """The harness passes what is right, turns red for what is wrong, and says so of what is neither."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """The node keeps Maelstrom's contract: real processes over pipes."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

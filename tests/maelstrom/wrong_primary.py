@@ -3,8 +3,6 @@
 It uses nothing of totora. For tests of the harness.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from typing import Any

@@ -1,7 +1,5 @@
 """Totora's node with a fault: it answers reads from what it has applied, and asks no leader. For tests of the harness."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from typing import Any

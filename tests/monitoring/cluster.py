@@ -1,7 +1,5 @@
 """Runs nodes with monitors for tests."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """What the monitor publishes corresponds to what the node has done, in each of its formats."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

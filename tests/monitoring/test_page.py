@@ -1,7 +1,5 @@
 """The live page in a real browser: it shows the leader, a failover, the loss of its own node, and text as text."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

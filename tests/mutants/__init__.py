@@ -6,8 +6,6 @@
 Each bug replaces a few lines of source text. `BUGS` lists them.
 """
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 from typing import Final
 

@@ -3,8 +3,6 @@
 Without --tests, --quick or --random, all three checks run.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import os

@@ -1,7 +1,5 @@
 """`Bug`: a small change of a function's source, inserted for a while and removed again."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import textwrap
@@ -9,14 +7,14 @@ from collections.abc import Callable, Generator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from types import CodeType, FunctionType, TracebackType
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from totora.schema.analyses import forget_analyses
 from totora.sim.simulation import WorkloadName
 
 __all__ = ["Bug", "InvalidPatch", "Mistake"]
 
-Mistake: TypeAlias = tuple[Callable[..., Any], str, str]
+type Mistake = tuple[Callable[..., Any], str, str]
 """A function, text that it contains exactly once, and the text that replaces it."""
 
 _WATCH: Final = "_crash_watch"

@@ -1,7 +1,5 @@
 """One of the bugs with a run that shows it, for tests of what happens once something is found."""
 
-from __future__ import annotations
-
 import os
 from contextlib import AbstractContextManager
 from pathlib import Path

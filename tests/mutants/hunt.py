@@ -1,7 +1,5 @@
 """Searches for a seeded bug: random runs with one seed after the other, until one violates the property of the bug."""
 
-from __future__ import annotations
-
 import warnings
 from collections import Counter
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Runs the tests that a bug names, with the bug inserted. This starts pytest, so it needs a process without pytest."""
 
-from __future__ import annotations
-
 import io
 import re
 import tempfile

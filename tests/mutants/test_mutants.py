@@ -1,7 +1,5 @@
 """The catalogue of seeded bugs, and the code that inserts them. `make mutants` checks that the bugs are detected."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

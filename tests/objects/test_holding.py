@@ -1,7 +1,5 @@
 """Tests locks of real nodes and clients: they pass from one process to another, and are released when a process stops."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from collections.abc import AsyncIterator, Awaitable, Callable

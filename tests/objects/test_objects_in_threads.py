@@ -1,7 +1,5 @@
 """Tests that everything in `totora.objects` works from threads, at a node and at a client."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import inspect

@@ -1,7 +1,5 @@
 """Tests of backup files: a file is complete or absent, all damage is detected, and it can be restored."""
 
-from __future__ import annotations
-
 import errno
 import os
 import random

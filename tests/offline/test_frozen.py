@@ -1,7 +1,5 @@
 """Tests of reading a closed data directory. The result is the same as after a start, but no byte of the directory changes."""
 
-from __future__ import annotations
-
 import errno
 import random
 

@@ -1,7 +1,5 @@
 """Traces for the tests of the run player."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Drives the page of the run player in a real browser, with the mouse and the keyboard."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from pathlib import Path

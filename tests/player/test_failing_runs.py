@@ -1,7 +1,5 @@
 """Failing tests of the pytest plugin and failing simulations write the page of the run, and print its path."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the page that the run player writes, without a browser."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

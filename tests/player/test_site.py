@@ -3,8 +3,6 @@
 The site is built with its real settings but only a few pages, because the whole manual takes minutes.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from functools import partial

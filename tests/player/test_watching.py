@@ -1,7 +1,5 @@
 """Tests the runs of the page 'Raft by watching'. `make docs` plays all of them."""
 
-from __future__ import annotations
-
 import ast
 import re
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """The cases of `make test-power`, and the proofs that they would notice a missing sync. `tools/power.sh` runs this."""
 
-from __future__ import annotations
-
 import argparse
 import re
 import sys

@@ -1,7 +1,5 @@
 """`Cluster`: real processes with a disk for each node, and what must hold after they have started again."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

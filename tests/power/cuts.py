@@ -4,8 +4,6 @@ No sync returns while the images are copied. So they are from one moment as far 
 that has been acknowledged by the end of the copy must be in them.
 """
 
-from __future__ import annotations
-
 import random
 import re
 from collections import Counter

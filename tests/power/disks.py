@@ -1,7 +1,5 @@
 """File systems in image files. An image lacks what is only in the page cache, like a disk after a power cut."""
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import itertools

@@ -1,7 +1,5 @@
 """What a cluster does while its power is cut. Cuts come from `Cuts.begin` on, and one comes at the end."""
 
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Callable

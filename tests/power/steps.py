@@ -1,7 +1,5 @@
 """Receives the steps that `hook.c` reports. The thread that has made a step waits until it is answered."""
 
-from __future__ import annotations
-
 import select
 import socket
 from collections.abc import Callable

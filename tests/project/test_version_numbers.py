@@ -2,8 +2,6 @@
 that the log needs.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.raft.core.changes import in_force, upgraded

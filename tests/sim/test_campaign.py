@@ -1,7 +1,5 @@
 """Tests of campaigns. The summary is the same for every executor and order, and after any number of interruptions."""
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import multiprocessing

@@ -2,8 +2,6 @@
 gives the same run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import os

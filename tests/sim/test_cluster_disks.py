@@ -1,7 +1,5 @@
 """Tests of faults of machines and disks that `Cluster` triggers at a disk operation instead of a time."""
 
-from __future__ import annotations
-
 import pytest
 
 from totora.errors import OutcomeUnknown

@@ -1,7 +1,5 @@
 """Tests of delayed and duplicated messages in `Cluster`, over both transports. Held messages arrive later and completely."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The faults that leave a node or a connection partly working, and the check that all else advances."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Reads a node's database as another tool would."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 

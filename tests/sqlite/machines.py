@@ -1,7 +1,5 @@
 """A machine whose commands and queries are functions, and the calls that a node would make."""
 
-from __future__ import annotations
-
 import sqlite3
 import subprocess
 import sys

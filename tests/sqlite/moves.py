@@ -83,7 +83,7 @@ class Move(Shop):
         """Return the rows with which this node answers, or None if it refuses."""
         try:
             return self._with_connection(lambda db: rows_in(db, READS), id, timeout_s=1)
-        except (sqlite3.OperationalError, RaftError):
+        except sqlite3.OperationalError, RaftError:
             return None
 
     def require_no_other_rows(self):

@@ -1,7 +1,5 @@
 """A ledger for tests with nodes, in two releases. `python -m tests.sqlite.shop ID NODES DIRECTORY` runs a node."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

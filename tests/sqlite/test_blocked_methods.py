@@ -1,7 +1,5 @@
 """A method that blocks in Python, or ends its process, does not take the cluster with it."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import threading

@@ -1,7 +1,5 @@
 """The results of a batch need bounded memory, and fit into the database."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 import msgspec

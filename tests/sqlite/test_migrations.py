@@ -1,7 +1,5 @@
 """Tables change with the version in force, once, and scripts that have run cannot change."""
 
-from __future__ import annotations
-
 import sqlite3
 
 import pytest

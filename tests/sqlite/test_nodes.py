@@ -1,7 +1,5 @@
 """`SqliteMachine` on real nodes, which are killed, lose their file, and get a new release."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """SQL that would make replicas differ is refused, and the rest of its batch is not affected."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing, suppress
 

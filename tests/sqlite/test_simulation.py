@@ -1,7 +1,5 @@
 """`SqliteMachine` passes the check for stored machines, and simulated crashes that lose its last transactions."""
 
-from __future__ import annotations
-
 from itertools import count
 
 import pytest

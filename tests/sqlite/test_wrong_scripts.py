@@ -1,7 +1,5 @@
 """A node refuses edited scripts, and a refused start does not lock out the right release."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A machine that stores the value of any expression, and a cluster of it with several versions of SQLite."""
 
-from __future__ import annotations
-
 from totora import SqliteMachine, command, query
 
 

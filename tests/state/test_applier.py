@@ -1,7 +1,5 @@
 """Tests a node with a state machine: it applies every committed entry once and in order, and each call gets its own result."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncGenerator, Callable, Mapping
@@ -9,7 +7,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 import pytest
@@ -55,7 +53,7 @@ class Refuse(msgspec.Struct, frozen=True, array_like=True, tag="refuse"):
     text: str
 
 
-Order: TypeAlias = Note | Refuse
+Order = Note | Refuse
 
 
 class Book:
@@ -76,7 +74,7 @@ class Book:
         return self.notes[position]
 
 
-BookNode: TypeAlias = Node[Order, int, int, str]
+type BookNode = Node[Order, int, int, str]
 
 
 def node_of(

@@ -1,7 +1,5 @@
 """Tests that nodes detect a state machine that differs from the leader's, and report no other differences."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

@@ -1,7 +1,5 @@
 """The results that a node keeps for repeated requests have a limit."""
 
-from __future__ import annotations
-
 import pytest
 
 from totora.errors import CommandFailed

@@ -1,7 +1,5 @@
 """Builds histories of operations, and checks their order."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from typing import Any

@@ -3,8 +3,6 @@
 It is a small part of the history that is not linearizable by itself.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 from typing import Any

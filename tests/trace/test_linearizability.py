@@ -1,7 +1,5 @@
 """Tests of the linearizability checker, with small histories of all kinds and in comparison with a search through all orders."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests of traces from untrusted files: which traces are accepted or refused, and that no trace can do harm."""
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import json

@@ -1,7 +1,5 @@
 """Tests of the executable specification. It accepts the steps of nodes and rejects invalid ones."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 from collections.abc import Callable, Iterator

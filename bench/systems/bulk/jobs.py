@@ -5,8 +5,6 @@ Django must be configured before this module is imported.
 
 # pyright: basic, reportAttributeAccessIssue=false
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Sequence
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The jobs, and the sizes of their inputs."""
 
-from __future__ import annotations
-
 from typing import Final
 
 SIZES: Final = {

@@ -5,8 +5,6 @@ Its argument is a JSON object with `system`, `ports` and `folder`. A command is 
 
 # pyright: basic
 
-from __future__ import annotations
-
 import json
 import os
 import resource

@@ -5,8 +5,6 @@ Arguments: FILE JOB NUMBER...
 
 # pyright: basic
 
-from __future__ import annotations
-
 import os
 import random
 import select
@@ -14,7 +12,7 @@ import sys
 import time
 from collections.abc import Callable
 from itertools import accumulate
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import django
 from django.apps import apps
@@ -28,7 +26,7 @@ from bench.harness.output import emit
 from bench.harness.usage import peak_mib
 from totora import RaftError
 
-Figures: TypeAlias = dict[str, float]
+type Figures = dict[str, float]
 
 TEXTS: Final = 1_000
 READ_EVERY_S: Final = 0.02

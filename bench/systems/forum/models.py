@@ -2,8 +2,6 @@
 
 # pyright: basic
 
-from __future__ import annotations
-
 from django.db import models
 
 from bench.systems.site_tables import generate_models

@@ -1,7 +1,5 @@
 """The forum's nodes, which are operated with the commands of the scripts in `deploy/`."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

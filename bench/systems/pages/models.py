@@ -2,8 +2,6 @@
 
 # pyright: basic, reportArgumentType=false
 
-from __future__ import annotations
-
 from typing import Final
 
 from django.contrib.auth.models import User

@@ -2,8 +2,6 @@
 
 # pyright: basic
 
-from __future__ import annotations
-
 from typing import Final
 
 import django

@@ -2,8 +2,6 @@
 
 # pyright: basic, reportAttributeAccessIssue=false, reportGeneralTypeIssues=false
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from django.db import transaction

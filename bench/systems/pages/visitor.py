@@ -2,8 +2,6 @@
 
 # pyright: basic, reportAttributeAccessIssue=false
 
-from __future__ import annotations
-
 import random
 import time
 from contextlib import closing

@@ -1,7 +1,5 @@
 """A process that serves one page at a time. Its argument is a JSON object with `database` and `variables`."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

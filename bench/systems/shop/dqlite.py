@@ -1,7 +1,5 @@
 """The shop on three servers from Debian's package go-dqlite."""
 
-from __future__ import annotations
-
 import fcntl
 import json
 import subprocess

@@ -3,8 +3,6 @@
 Numbers are little-endian, and each value is padded to words of eight bytes.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The shop on PostgreSQL through Django's ORM, with bulk statements and a connection that stays open."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from importlib import import_module
 from types import SimpleNamespace

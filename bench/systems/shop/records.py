@@ -3,14 +3,12 @@
 import os
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, Final, NamedTuple, TypeVar, cast, dataclass_transform, get_type_hints
+from typing import Any, Final, NamedTuple, cast, dataclass_transform, get_type_hints
 from uuid import UUID
-
-T = TypeVar("T")
 
 
 @dataclass_transform()
-def record(cls: type[T]) -> type[T]:
+def record[T](cls: type[T]) -> type[T]:
     if os.environ.get("SHOP_RECORDS") != "pydantic":
         return dataclass(cls)
     from pydantic import create_model

@@ -4,8 +4,6 @@ Each call is one HTTP request to the leader, on a connection that stays open. A 
 decisions. `noparse` saves the search for functions of time and chance, which these statements do not have.
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from functools import partial
@@ -66,7 +64,7 @@ class _Http:
 def _nodes(port: int) -> list[dict[str, Any]]:
     try:
         return list(_Http(port).ask("GET /nodes?ver=2")["nodes"])
-    except (OSError, RuntimeError):
+    except OSError, RuntimeError:
         return []
 
 

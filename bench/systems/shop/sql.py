@@ -1,7 +1,5 @@
 """The shop on PostgreSQL through psycopg: with prepared statements, or with a stored procedure for each write."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from datetime import datetime
 from importlib import import_module

@@ -1,16 +1,14 @@
 """The SQL of the shop for SQLite, and what the clients of all systems that use it have in common."""
 
-from __future__ import annotations
-
 import json
 from abc import ABC, abstractmethod
 from datetime import UTC, datetime
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol
 
 from bench.systems.shop.records import TABLES, Customer, Layout, Order, Serial, Summary, summary_of
 from bench.systems.shop.workload import REPORT, TELLERS_PER_BRANCH, first_counts, first_row
 
-Rows: TypeAlias = list[tuple[Any, ...]]
+type Rows = list[tuple[Any, ...]]
 
 LOADED_AT_ONCE: Final = 2_000
 

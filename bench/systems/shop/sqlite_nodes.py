@@ -1,7 +1,5 @@
 """Runs the shop on three nodes of a `SqliteMachine`. `totora run` of release 0.7.0 cannot do that."""
 
-from __future__ import annotations
-
 import json
 import signal
 import sys

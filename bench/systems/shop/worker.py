@@ -4,8 +4,6 @@ Its argument is a JSON object with `system`, `ports`, `customers`, `folder` and 
 It answers each line of JSON on stdin.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

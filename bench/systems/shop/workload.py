@@ -1,7 +1,5 @@
 """The first rows of the shop, its random calls, and the checks of their answers and of the tables."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable, Sequence

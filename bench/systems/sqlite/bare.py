@@ -1,7 +1,5 @@
 """A process that puts rows into the table, without replication."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

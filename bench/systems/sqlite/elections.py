@@ -4,8 +4,6 @@ A leader that "waits for a leader" in its own term has stepped down, because its
 If a follower first "asks whether it could win", it has not heard the leader. The long durations tell these causes apart.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 It syncs no log, stores no index with the rows, and its snapshots lack them. So it would not survive a restart.
 """
 
-from __future__ import annotations
-
 import importlib
 import json
 import logging

@@ -1,7 +1,5 @@
 """A node with the table in a `SqliteMachine`, or a client that sends the load. `RowsCluster` starts these processes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os
@@ -10,7 +8,7 @@ import sys
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 
@@ -24,7 +22,7 @@ from totora.raft.system.loops import new_event_loop
 TIMEOUT_S: Final = 600.0
 ELECTION_LOG: Final = ElectionLog()
 
-Command: TypeAlias = dict[str, Any]
+type Command = dict[str, Any]
 
 
 class Put(msgspec.Struct, frozen=True, array_like=True):

@@ -3,8 +3,6 @@
 A latency counts from that time, also if the client is late. So a stall counts for every write that it delays.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

@@ -1,7 +1,5 @@
 """The process of one node. It answers each line of its input with a `Sample`."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

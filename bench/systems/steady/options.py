@@ -1,7 +1,5 @@
 """The options of `bench.steady` and `bench.soak`."""
 
-from __future__ import annotations
-
 from argparse import ArgumentParser, Namespace
 
 from bench.harness.options import argument_parser

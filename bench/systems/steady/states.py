@@ -1,7 +1,5 @@
 """The kinds of state. Each write stores an order with ten lines under one of a fixed number of keys."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import chain
 from random import Random

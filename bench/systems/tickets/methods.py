@@ -1,7 +1,5 @@
 """The statements of `orm` as SQLite methods."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from totora import Service, SqliteMachine, command, query

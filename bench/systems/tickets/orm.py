@@ -1,7 +1,5 @@
 """Ordinary SQLAlchemy code. Only its connections differ between the systems."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from datetime import datetime
 from typing import Any

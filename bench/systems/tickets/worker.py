@@ -4,8 +4,6 @@ Its argument is a JSON object with `system`, `ports` and `folder`. It answers ea
 worker of the shop.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

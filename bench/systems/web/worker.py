@@ -4,8 +4,6 @@ Its argument is a JSON object with `system`, `ports` and `certificates`. It answ
 stdin with the duration of each call, and its own processor time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -104,7 +104,7 @@ def require_report(shop, line, *words):
         shop.add.wait()
         try:
             shop.change.wait()
-        except (AttributeError, ValueError):
+        except AttributeError, ValueError:
             return
         shop.change.wait()
     (warning,) = caught

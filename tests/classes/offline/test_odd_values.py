@@ -86,7 +86,7 @@ def fill(objects, value):
     for method, *arguments in calls:
         try:
             method.wait(*arguments)
-        except (RaftError, TypeError, ValueError, OverflowError):
+        except RaftError, TypeError, ValueError, OverflowError:
             continue
 
 

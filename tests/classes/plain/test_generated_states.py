@@ -33,7 +33,7 @@ def outcomes(seed):
     try:
         replica, make = program(seed)
         machines = [Objects([replica]), Objects([program(seed, is_edited=True)[0]])]
-    except (ConfigurationError, TypeError):
+    except ConfigurationError, TypeError:
         return ["unsupported type"]
     found = []
     for number in range(8 * seed, 8 * seed + 8):

@@ -60,7 +60,7 @@ class Held(Deployment):
             try:
                 assert [each async for each in work.check([(1, json.dumps(line))])]
                 await work.write(lambda done: None)
-            except (Failed, VersionTooNew):
+            except Failed, VersionTooNew:
                 return False
         return True
 

@@ -1,7 +1,5 @@
 """Tests `totora serve`, and the commands `kv`, `lock`, `elect` and `once` that use it."""
 
-from __future__ import annotations
-
 import json
 import signal
 import time

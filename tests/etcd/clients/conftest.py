@@ -1,7 +1,5 @@
 """The servers that the tests in this directory share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from urllib.error import HTTPError

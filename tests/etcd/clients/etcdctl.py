@@ -1,7 +1,5 @@
 """Runs etcdctl, etcd's command line."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The files that the guide shows for PostgreSQL on three hosts, with addresses of this host instead."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from pathlib import Path

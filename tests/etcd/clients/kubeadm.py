@@ -1,7 +1,5 @@
 """Members with the flags and the certificates that kubeadm generates for etcd."""
 
-from __future__ import annotations
-
 import json
 import os
 import ssl

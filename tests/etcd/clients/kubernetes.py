@@ -1,7 +1,5 @@
 """Runs the control plane of Kubernetes, with the servers of a test in place of etcd."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import ssl

@@ -1,14 +1,12 @@
 """Three members that move between etcd and totora, with the commands of the guide."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess
 import urllib.request
 from abc import abstractmethod
 from pathlib import Path
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 from prometheus_client.parser import text_string_to_metric_families
 
@@ -21,7 +19,7 @@ from totora import NodeId
 
 __all__ = ["TUNING", "Moving", "Program", "WithFiles"]
 
-Program: TypeAlias = Literal["etcd", "totora"]
+Program = Literal["etcd", "totora"]
 
 PAGE: Final = (
     (Path(__file__).parents[3] / "docs/appendix/guide/move-from-etcd.md").read_text().replace("\\\n", "")

@@ -1,7 +1,5 @@
 """Runs PostgreSQL under Patroni on this host, with the configuration that the guide shows for three hosts."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

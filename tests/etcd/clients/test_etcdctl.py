@@ -1,7 +1,5 @@
 """etcdctl prints what it prints with etcd, also after the leader was killed."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Go programs with etcd's client library: locks, elections, transactions, and a history of operations while servers fail."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Clients of the JSON API: etcd3gw, tooz, and curl with the commands of etcd's documentation."""
 
-from __future__ import annotations
-
 import base64
 import json
 import subprocess

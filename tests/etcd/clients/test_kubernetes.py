@@ -1,7 +1,5 @@
 """Kubernetes stores its objects in totora: they survive the loss of a server, and moves to etcd and back."""
 
-from __future__ import annotations
-
 import json
 import threading
 from contextlib import suppress

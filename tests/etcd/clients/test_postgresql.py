@@ -1,7 +1,5 @@
 """PostgreSQL with Patroni and a password: it survives moves from etcd and back, and the loss of its primary and of a server."""
 
-from __future__ import annotations
-
 import re
 from contextlib import ExitStack
 from pathlib import Path

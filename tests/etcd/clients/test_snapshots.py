@@ -1,7 +1,5 @@
 """Snapshots move between totora and real servers: etcd 3.6, and the one of the system, which is 3.4 on Debian 12."""
 
-from __future__ import annotations
-
 import json
 import random
 import subprocess

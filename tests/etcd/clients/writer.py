@@ -1,7 +1,5 @@
 """A thread that writes one thing after the other while the servers fail."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from typing import Self

@@ -1,7 +1,5 @@
 """Requests with the answers that etcd 3.6.14 gave to them, and how a store answers the same requests."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from collections.abc import Iterator

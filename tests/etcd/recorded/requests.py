@@ -1,7 +1,5 @@
 """Shortcuts for requests to a store, without a cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from totora.classes.objects import Objects

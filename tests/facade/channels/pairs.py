@@ -1,13 +1,11 @@
 """Nodes in threads of their own and their channels: alone, of a cluster whose others do not run, and held up."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Generator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from support.ports import free_addresses
 from support.waiting import HANG_S
@@ -33,9 +31,8 @@ __all__ = [
     "values",
 ]
 
-T = TypeVar("T")
 
-Pair: TypeAlias = tuple[Requests[T], Responses[T]]
+type Pair[T] = tuple[Requests[T], Responses[T]]
 
 LONG_TIMEOUTS: Final = Settings(
     heartbeat_s=0.05, election_min_s=1.5, election_max_s=2.0, segment_bytes=1 << 20, request_timeout_s=HANG_S
@@ -43,15 +40,15 @@ LONG_TIMEOUTS: Final = Settings(
 """Requests wait for as long as a test may take."""
 
 
-def pair_of(end: Requests[T] | Responses[T]) -> threads._Pair[T]:
+def pair_of[T](end: Requests[T] | Responses[T]) -> threads._Pair[T]:
     return end._pair
 
 
-def channel_of(end: Requests[T] | Responses[T]) -> Any:
+def channel_of[T](end: Requests[T] | Responses[T]) -> Any:
     return end._pair.channel
 
 
-def thread_of(end: Requests[T] | Responses[T]) -> threading.Thread:
+def thread_of[T](end: Requests[T] | Responses[T]) -> threading.Thread:
     thread = end._pair.thread
     assert thread is not None
     return thread
@@ -62,7 +59,7 @@ def node_threads() -> list[str]:
     return [thread.name for thread in threading.enumerate() if thread.name.startswith("totora")]
 
 
-def drained(requests: Requests[T], responses: Responses[T]) -> list[Response[T]]:
+def drained[T](requests: Requests[T], responses: Responses[T]) -> list[Response[T]]:
     """Close the sender; what was not read yet."""
     requests.close()
     rest = list(responses)
@@ -107,7 +104,7 @@ def cut_off(settings: Settings = LONG_TIMEOUTS) -> Generator[Pair[str]]:
 
 
 @contextmanager
-def blocked(requests: Requests[T]) -> Generator[None]:
+def blocked[T](requests: Requests[T]) -> Generator[None]:
     """The node's thread does nothing meanwhile, as if its process had been stopped."""
     held, release = threading.Event(), threading.Event()
 
@@ -125,17 +122,17 @@ def blocked(requests: Requests[T]) -> Generator[None]:
         release.set()
 
 
-def received(responses: Responses[T], count: int) -> list[Response[T]]:
+def received[T](responses: Responses[T], count: int) -> list[Response[T]]:
     return [responses.recv(timeout=HANG_S) for _ in range(count)]
 
 
-def values(response: Response[T]) -> list[T]:
+def values[T](response: Response[T]) -> list[T]:
     assert isinstance(response, Ok), response
     entries: Sequence[Entry[T]] = response.value
     return [entry.value for entry in entries]
 
 
-def error_in(response: Response[T]) -> BaseException:
+def error_in[T](response: Response[T]) -> BaseException:
     assert isinstance(response, Err), response
     return response.error
 

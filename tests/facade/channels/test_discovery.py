@@ -1,7 +1,5 @@
 """`RaftNode.start` with a `Discovery`: it returns once the cluster has begun, and whoever gives up waiting leaves no thread."""
 
-from __future__ import annotations
-
 import signal
 import threading
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The end of a process, and its children: logs are closed at exit, and a forked child does not pretend to have a node."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Final

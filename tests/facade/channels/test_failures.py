@@ -1,7 +1,5 @@
 """A node that fails: both ends say why, whoever waits is woken, and what was acknowledged is kept."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator

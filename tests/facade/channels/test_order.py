@@ -1,7 +1,5 @@
 """Responses in the order of the requests, each request in its place, whoever sends."""
 
-from __future__ import annotations
-
 import random
 import threading
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """`RaftNode.start`: it returns when the node runs, and raises when it cannot; nothing stays behind then."""
 
-from __future__ import annotations
-
 import errno
 import inspect
 import os

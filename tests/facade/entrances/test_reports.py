@@ -47,7 +47,7 @@ def annotated(result=int, query=Add, answer=int):
     query_type = query
 
     class Shop:
-        def apply(self, command: "Add") -> result: ...
+        def apply(self, command: "Add") -> result: ...  # noqa: UP037
 
         def query(self, query: query_type) -> answer: ...
 

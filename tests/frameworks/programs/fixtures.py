@@ -1,7 +1,5 @@
 """Tests with the usual fixtures of pytest-asyncio; `test_pytest_asyncio` knows which of them fail, and how."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Generator
 

@@ -1,7 +1,5 @@
 """Clients on separate machines of a simulated world."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from totora import Client, NodeId

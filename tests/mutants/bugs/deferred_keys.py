@@ -1,7 +1,5 @@
 """Bugs in the check of deferred foreign keys. Their random runs are those of a test, which has its own clients."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.bug import Bug, Mistake

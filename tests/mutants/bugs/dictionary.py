@@ -1,7 +1,5 @@
 """Bugs in the replicated dictionary: conditions, ends, and what one hears who watches."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.bug import Bug

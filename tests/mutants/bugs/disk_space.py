@@ -1,7 +1,5 @@
 """Bugs in how a leader with a full disk hands over."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.bug import Bug

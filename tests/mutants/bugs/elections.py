@@ -1,7 +1,5 @@
 """Bugs in votes, terms and majorities (sections 5.1, 5.2, 5.4.1; thesis 9.6)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.bug import Bug

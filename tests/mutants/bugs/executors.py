@@ -1,7 +1,5 @@
 """Bugs in how a cluster copes with blocked SQLite methods, and with different versions of SQLite."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.bug import Bug, Mistake

@@ -1,7 +1,5 @@
 """Bugs in what is held for a time: leases, and the locks, queues and barriers that stand on them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.bug import Bug

@@ -1,7 +1,5 @@
 """Bugs in telling a program that its node leads."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.bug import Bug

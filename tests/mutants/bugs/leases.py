@@ -1,7 +1,5 @@
 """Bugs in leases: in what a leader believes to have been granted, and in what voters owe for it (thesis 6.4.1)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.bug import Bug

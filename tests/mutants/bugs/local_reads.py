@@ -1,7 +1,5 @@
 """Bugs of local reads. The check of histories in `tests/sqlite/connections/local` can run with each of them too."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.bug import Bug, Mistake

@@ -1,7 +1,5 @@
 """Bugs in the choice of the version of a state machine (docs/design/rules.md)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.bug import Bug

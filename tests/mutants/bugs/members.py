@@ -1,7 +1,5 @@
 """Bugs in changes of the members (thesis, chapter 4; paper, section 6)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.bug import Bug

@@ -1,7 +1,5 @@
 """Bugs that give no wrong answer, but let one stuck part stop healthy ones. Release 0.4.0 had each of them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.bug import Bug

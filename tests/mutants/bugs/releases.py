@@ -3,8 +3,6 @@
 Random runs have only one release, so these bugs name no property.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.bug import Bug, Mistake

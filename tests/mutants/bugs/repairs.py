@@ -1,7 +1,5 @@
 """Bugs in what follows a quarantine or a repair."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.bug import Bug

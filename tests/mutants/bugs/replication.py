@@ -1,7 +1,5 @@
 """Bugs in AppendEntries and in what is committed (section 5.3, 5.4.2)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.bug import Bug

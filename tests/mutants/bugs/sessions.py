@@ -1,7 +1,5 @@
 """Bugs in what a request is told, and in how it takes effect once (section 8; thesis 6.3)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.bug import Bug

@@ -1,7 +1,5 @@
 """Bugs in what is written, synced, and believed when it is read again."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.bug import Bug

@@ -1,7 +1,5 @@
 """Bugs in the commands, queries and snapshots of transactional classes."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.bug import Bug, Mistake

@@ -1,7 +1,5 @@
 """Bugs in handing the leadership over, and in giving it up (thesis 3.10)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.bug import Bug

@@ -1,7 +1,5 @@
 """Bugs in `totora undo`, and in the checks of an import."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.bug import Bug, Mistake

@@ -1,7 +1,5 @@
 """Bugs of queries that wait for a change."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.bug import Bug, Mistake

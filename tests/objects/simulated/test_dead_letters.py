@@ -3,8 +3,6 @@
 Workers continue, and no job is lost (docs/appendix/guide/locks-and-queues.md).
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests of locks, elections, queues and barriers in virtual time, as a service uses them. Clients wait, give up and crash."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from itertools import pairwise

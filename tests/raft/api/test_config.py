@@ -1,7 +1,5 @@
 """Tests that invalid settings and lists of nodes are rejected with a message that says what to do."""
 
-from __future__ import annotations
-
 import dataclasses
 import math
 from typing import Any, Final

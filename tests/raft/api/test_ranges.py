@@ -1,7 +1,5 @@
 """Tests that reads of one turn of the event loop are sent as one request, and that each gets its own entries or error."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

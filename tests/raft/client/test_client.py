@@ -1,7 +1,5 @@
 """Tests how a client finds a node, continues with another one after a failure, and reports the outcome of each request."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from contextlib import AsyncExitStack, suppress

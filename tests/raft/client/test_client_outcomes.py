@@ -1,7 +1,5 @@
 """Tests the outcomes that a client reports for requests, and the limits of its queues."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Awaitable, Callable

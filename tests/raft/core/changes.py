@@ -1,7 +1,5 @@
 """Requests membership changes and upgrades in a test cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from totora.raft.core import effects as fx

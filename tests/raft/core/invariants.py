@@ -4,8 +4,6 @@ The arguments are what an observer of all servers knows. Each function raises an
 it does not hold. Logs are sequences of batches, without the entries that a snapshot has replaced.
 """
 
-from __future__ import annotations
-
 from collections.abc import MutableMapping, Sequence
 
 from totora.raft.core.batch import Batch

@@ -4,8 +4,6 @@ At the end of a run all faults stop, and the cluster must recover. The seed dete
 tests.raft.core.runs SEED` prints a digest of all effects of the run.
 """
 
-from __future__ import annotations
-
 import hashlib
 import random
 import sys

@@ -1,7 +1,5 @@
 """Prepared clusters, and the answers of their steps, for several test files."""
 
-from __future__ import annotations
-
 from totora.config import Settings
 from totora.raft.core import effects as fx
 from totora.raft.core.effects import Refused

@@ -1,7 +1,5 @@
 """Test clusters that take snapshots."""
 
-from __future__ import annotations
-
 from totora.config import Settings
 
 from .cluster import Cluster

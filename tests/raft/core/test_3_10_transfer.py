@@ -1,7 +1,5 @@
 """Tests of leadership transfer (thesis 3.10). They include a leader that gives up leadership because its disk is blocked."""
 
-from __future__ import annotations
-
 import pytest
 
 from totora.config import Settings

@@ -1,7 +1,5 @@
 """Tests of terms (section 5.1), the rules for all servers, and persistent and volatile state (Figure 2)."""
 
-from __future__ import annotations
-
 import pytest
 
 from totora.errors import ProtocolError

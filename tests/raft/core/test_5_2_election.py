@@ -1,7 +1,5 @@
 """Tests of leader election (section 5.2): RequestVote RPC, followers, candidates and new leaders (Figure 2)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.machinery.sizes import sized

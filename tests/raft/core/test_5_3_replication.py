@@ -1,7 +1,5 @@
 """Tests of log replication (section 5.3): AppendEntries RPC and the leader's rules for it (Figure 2)."""
 
-from __future__ import annotations
-
 import pytest
 
 from totora.errors import ConfigurationError, ProtocolError

@@ -1,7 +1,5 @@
 """Tests of safety (section 5.4): election restriction (5.4.1), committing entries (5.4.2), safety argument (5.4.3)."""
 
-from __future__ import annotations
-
 import pytest
 
 from totora.raft.core import effects as fx

@@ -3,8 +3,6 @@
 Voters that granted a lease do not vote, so the leader cannot return outdated data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

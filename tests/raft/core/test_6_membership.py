@@ -2,8 +2,6 @@
 leader, one change at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

@@ -1,7 +1,5 @@
 """Tests of snapshots and log compaction (section 7 and thesis, chapter 5)."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import msgspec

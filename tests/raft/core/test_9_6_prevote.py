@@ -1,7 +1,5 @@
 """Tests of pre-vote (thesis 9.6): a server finds out whether it could win before it raises the term."""
 
-from __future__ import annotations
-
 from totora.raft.core import effects as fx
 from totora.raft.core.effects import HardState
 from totora.raft.core.messages import AppendEntries, PreVoteAccepted, PreVoteRejected, RequestPreVote

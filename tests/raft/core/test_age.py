@@ -3,8 +3,6 @@
 Sessions and locks end at the same entry on all servers, and a wrong clock does not end them early.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from totora import Settings

@@ -1,7 +1,5 @@
 """Tests of the binary format of batches (core/batch.py): the layout is fixed, and damaged data is detected."""
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 

@@ -2,8 +2,6 @@
 immediately if a client waits.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from totora.raft.core import events as ev

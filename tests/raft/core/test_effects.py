@@ -1,7 +1,5 @@
 """Tests of how a leader appends the effects of calls, and directly after them the calls (docs/appendix/design/execution.md)."""
 
-from __future__ import annotations
-
 import pytest
 
 from totora.raft.core import effects as fx

@@ -1,7 +1,5 @@
 """A follower's request for a read index confirms the leader. The specification checks every step of these tests."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.mutants import BUGS

@@ -1,7 +1,5 @@
 """Tests of the functions that check the properties of Figure 3. Each accepts valid data and fails for a violation."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.raft.core import invariants

@@ -1,7 +1,5 @@
 """Tests of broken links. They start an election early, but do not depose a leader that is alive (docs/design/failover.md)."""
 
-from __future__ import annotations
-
 import pytest
 
 from totora.config import Settings

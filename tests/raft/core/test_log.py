@@ -1,7 +1,5 @@
 """Tests of the log in the core, with its terms and its limited number of batches in memory, compared with a plain list."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

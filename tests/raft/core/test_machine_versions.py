@@ -1,7 +1,5 @@
 """Tests of the active version of the state machine (docs/design/rules.md)."""
 
-from __future__ import annotations
-
 import pytest
 
 from totora.config import Settings

@@ -1,7 +1,5 @@
 """A leader appends nothing below the oldest feature level (docs/design/rules.md#the-oldest-level)."""
 
-from __future__ import annotations
-
 import pytest
 
 from totora.config import Settings

@@ -1,7 +1,5 @@
 """Tests of pipelining (thesis 10.2.2): probes, the window, older entries from storage, and hints that skip whole terms."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -2,8 +2,6 @@
 of the definition.
 """
 
-from __future__ import annotations
-
 import itertools
 import subprocess
 import sys

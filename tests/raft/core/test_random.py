@@ -5,8 +5,6 @@ minimum index of reads. At its end the run checks the outcome of each request an
 (tests/raft/core/runs.py). A failed seed reproduces exactly the same run.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Which entries and snapshots a log without a state machine keeps."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the version of totora's rules that applies to a batch (docs/design/rules.md)."""
 
-from __future__ import annotations
-
 from totora.raft.core.batch import Batch, Kind, join_payloads
 from totora.raft.core.summary import LogSummary
 

@@ -1,7 +1,5 @@
 """Tests of sessions (section 8, thesis 6.3): each entry is appended once and in the client's order, or refused with a reason."""
 
-from __future__ import annotations
-
 import pytest
 
 from totora.raft.core import effects as fx

@@ -1,7 +1,5 @@
 """Tests of the indexes that a log skips after a restore."""
 
-from __future__ import annotations
-
 import pytest
 
 from totora.errors import Compacted

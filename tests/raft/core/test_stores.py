@@ -1,7 +1,5 @@
 """Tests of the first entry of a cluster, and of the ids of the members' data directories in the log."""
 
-from __future__ import annotations
-
 import pytest
 
 from totora.raft.core import effects as fx

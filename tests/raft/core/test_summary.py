@@ -1,7 +1,5 @@
 """Tests of the log summary: it can be truncated, copied and encoded, and its number of sessions is limited."""
 
-from __future__ import annotations
-
 import random
 
 import msgspec

@@ -1,7 +1,5 @@
 """Tests of time, which is an argument of the core: deadlines, late Ticks, and the leader's check of its quorum (thesis 6.2)."""
 
-from __future__ import annotations
-
 import pytest
 
 from totora.config import Settings

@@ -1,7 +1,5 @@
 """What a commit takes, held down by counts: the same on every machine, they show a slower path where a clock would not."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

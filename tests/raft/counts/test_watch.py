@@ -1,12 +1,10 @@
 """What watching costs, held down by counts: nothing where nobody pulls, one wake-up for each commit where somebody waits."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections import Counter
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import pytest
 
@@ -20,7 +18,6 @@ from totora.sim.world import Host, World
 
 pytestmark = [pytest.mark.slow, pytest.mark.required]
 
-R = TypeVar("R")
 
 COMMITS: Final = 50
 WATCHERS: Final = 8
@@ -43,7 +40,7 @@ async def calls_of(host: Host) -> Counter[str]:
     return calls
 
 
-def play(scenario: Callable[[World], Awaitable[R]]) -> R:
+def play[R](scenario: Callable[[World], Awaitable[R]]) -> R:
     return World(1, size=1).run(scenario)
 
 

@@ -1,7 +1,5 @@
 """A stream with a clock and a connection that the test controls."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from tests.machinery.strangers import hello

@@ -1,7 +1,5 @@
 """The clients of a node share a limit for incomplete requests and unread responses."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.raft.links.streams import HELLO, Clock, End

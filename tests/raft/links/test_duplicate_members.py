@@ -3,8 +3,6 @@
 This must work before the log contains the ID of either directory.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Tests one end of a connection with a simulated stream: unsent data is limited, and a closed end does nothing more."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

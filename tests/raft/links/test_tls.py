@@ -1,7 +1,5 @@
 """Tests mutual TLS: nodes with a wrong certificate are refused, which is logged once, and the others continue."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl

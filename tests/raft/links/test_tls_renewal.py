@@ -1,7 +1,5 @@
 """Tests that renewed certificates are used without a restart, that contexts of the standard library work, and error messages."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime as dt
 import os

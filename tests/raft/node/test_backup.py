@@ -1,7 +1,5 @@
 """Tests backups of a running cluster from any node, also while the log is compacted, and nodes that start from them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Tests discovery over real sockets: with TLS, with other connections, and with invalid settings."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

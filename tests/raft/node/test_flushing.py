@@ -1,7 +1,5 @@
 """Tests of when a node passes the requests that it has collected to its engine."""
 
-from __future__ import annotations
-
 from collections import deque
 from types import SimpleNamespace
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """A node that stops normally records up to where its log is committed, for tools that read the stopped node's directory."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

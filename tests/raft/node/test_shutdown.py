@@ -1,7 +1,5 @@
 """Tests that a node that stops closes all connections and keeps nothing of them, whatever the other ends do."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

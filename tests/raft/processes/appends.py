@@ -1,7 +1,5 @@
 """Appends unique lines to a cluster, and records which are acknowledged."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Sequence

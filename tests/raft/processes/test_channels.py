@@ -1,7 +1,5 @@
 """Tests of `RaftNode.start`: three nodes in one process, with channels that plain threads use."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Iterator, Sequence

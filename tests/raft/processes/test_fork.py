@@ -1,7 +1,5 @@
 """Tests of forked child processes. They keep no resource that the node's restart or its peers need, and end without an error."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests of data directories, addresses and ids: which nodes must not start, and which must not count as members."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from typing import Any

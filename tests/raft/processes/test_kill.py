@@ -1,7 +1,5 @@
 """Tests that repeatedly kill any of three processes with `kill -9`. No acknowledged entry is lost or duplicated."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from pathlib import Path

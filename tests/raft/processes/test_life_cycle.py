@@ -1,7 +1,5 @@
 """Tests of the life cycle of a node: its addresses, when it can be used, and how it stops."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

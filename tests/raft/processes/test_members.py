@@ -3,8 +3,6 @@
 No acknowledged entry is lost or duplicated.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import signal

@@ -3,15 +3,13 @@
 Each one gets the exact error and appends nothing, and the next request succeeds.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 import pytest
@@ -42,7 +40,7 @@ ENTRY_MAX: Final = QUICK.entry_max_bytes
 
 LARGEST: Final = QUICK.batch_max_bytes - HEADER_BYTES - 4
 
-Call: TypeAlias = Callable[[LogApi[str]], Awaitable[Any]]
+type Call = Callable[[LogApi[str]], Awaitable[Any]]
 
 
 @asynccontextmanager

@@ -1,7 +1,5 @@
 """docs/design/testing.md names tests that are there."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

@@ -3,8 +3,6 @@
 The name of a test is that of its scenario in docs/design/testing.md, which tells where it comes from.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Awaitable, Callable, Generator, Iterable
 from functools import partial

@@ -1,7 +1,5 @@
 """Drives the proposals of one session without a cluster."""
 
-from __future__ import annotations
-
 import random
 from itertools import count
 

@@ -1,7 +1,5 @@
 """Real sessions in front of one queue, which stands for a cluster. A minute of overload takes a fraction of a second."""
 
-from __future__ import annotations
-
 import heapq
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """Tests of how the leader groups the proposals of clients and of other nodes."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.raft.session.cluster import MS, Cluster, S, TrackedRequest, is_kind, is_to

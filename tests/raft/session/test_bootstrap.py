@@ -1,11 +1,9 @@
 """Tests of discovery: nodes that find each other found one cluster or none, in every order of events with three nodes."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from functools import cache
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 import pytest
 from msgspec.structs import replace
@@ -62,7 +60,7 @@ class Machine(NamedTuple):
         return self.responses is not None and not self.begun and not self.ended
 
 
-State: TypeAlias = tuple[Machine, ...]
+type State = tuple[Machine, ...]
 NOBODY: Final[tuple[Present | None, ...]] = (None,) * EXPECT
 
 
@@ -180,7 +178,7 @@ def changed(state: State, machine: Machine) -> State:
     return (*state[: machine.id], machine, *state[machine.id + 1 :])
 
 
-Lists: TypeAlias = frozenset[tuple[Member, ...]]
+Lists = frozenset[tuple[Member, ...]]
 
 
 def check(state: State, ever: Lists) -> Lists:

@@ -3,8 +3,6 @@
 Each request gets one outcome, which contains the result or the reason of the failure.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.raft.session.cluster import MS, Cluster, OutcomeRecorder

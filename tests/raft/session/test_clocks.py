@@ -1,7 +1,5 @@
 """Tests of the estimate of UTC from the clocks of the members (docs/appendix/design/timers.md)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.raft.session.cluster import MS, Clock, Cluster, S, is_kind

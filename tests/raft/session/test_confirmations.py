@@ -1,7 +1,5 @@
 """Properties of the record of background confirmations, with lost and late responses and a backlog of any length."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

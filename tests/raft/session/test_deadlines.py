@@ -1,7 +1,5 @@
 """The engine sleeps until the cached `due_ns`, so it must never be later than the computed deadline."""
 
-from __future__ import annotations
-
 import copy
 import random
 from itertools import count

@@ -3,8 +3,6 @@
 Any node accepts any request, and each request gets one outcome, whichever leader or messages are lost.
 """
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

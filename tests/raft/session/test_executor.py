@@ -1,7 +1,5 @@
 """Tests of how the engine passes proposals to an executor, and takes them back."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.raft.session.cluster import Cluster

@@ -1,7 +1,5 @@
 """Tests of the search for requests whose deadline has passed."""
 
-from __future__ import annotations
-
 from itertools import count
 
 from totora.errors import Unavailable

@@ -1,7 +1,5 @@
 """Tests of the messages that explain why a cluster is unavailable."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.raft.session.cluster import Cluster, S, is_kind

@@ -3,8 +3,6 @@
 Every acknowledged entry is in the log once, at its index and in order.
 """
 
-from __future__ import annotations
-
 import random
 from typing import Literal
 

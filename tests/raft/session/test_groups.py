@@ -1,7 +1,5 @@
 """Tests of requests with one entry each that share a group. Each gets its own outcome, in order."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.raft.session.proposer import FAR, Harness

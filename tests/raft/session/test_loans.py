@@ -1,7 +1,5 @@
 """Tests of a session that lends its next numbers to a caller, which makes the first attempt (docs/design/network.md)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.raft.session.proposer import FAR, Harness

@@ -3,8 +3,6 @@
 The queue serves 10 calls a second, and the timeout is 5 s. So 50 calls fit into a timeout.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.raft.session.queueing import RATE, TIMEOUT_S, Queue, S, held, outcomes

@@ -1,7 +1,5 @@
 """Tests of a session: proposals, the window, retries, conditions and deadlines. Each request has exactly one outcome."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.raft.session.proposer import FAR, Harness

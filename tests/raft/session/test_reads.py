@@ -3,8 +3,6 @@
 One request to the leader serves all waiting reads, which complete when the index is committed on this node.
 """
 
-from __future__ import annotations
-
 from itertools import count
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the validation of user requests. Invalid requests are refused immediately, with an error that contains the remedy."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests of group commit: writes are grouped and in order, and no message leaves before the write on which it depends."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

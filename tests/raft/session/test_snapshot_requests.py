@@ -3,8 +3,6 @@
 Each request gets one outcome, whichever other snapshots are being taken.
 """
 
-from __future__ import annotations
-
 from tests.raft.session.cluster import MS, Cluster, Host
 from totora.errors import NodeStopped, Overloaded, RaftError, SnapshotFailed
 from totora.raft.core import effects as fx

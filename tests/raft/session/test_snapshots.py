@@ -1,7 +1,5 @@
 """Tests of the transfer of snapshots: in pieces, with limits for their number and rate, and continued after an interruption."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import count
 from typing import Final

@@ -1,7 +1,5 @@
 """Tests of the tracker, which maps the index of a proposal in the log to its response."""
 
-from __future__ import annotations
-
 from totora.raft.session.scheduler import CommitTracker
 
 

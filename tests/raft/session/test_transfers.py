@@ -3,8 +3,6 @@
 Each request gets one outcome: the new leader, or the reason of the failure.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.raft.session.cluster import MS, Cluster, OutcomeRecorder

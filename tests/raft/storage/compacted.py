@@ -1,7 +1,5 @@
 """Helpers for logs with snapshots: snapshot files, compacted logs, and checks of a compacted log against the complete history."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from tests.raft.storage.directory import SEGMENT_BYTES, WatchedDisk

@@ -1,7 +1,5 @@
 """Crashes a fixed sequence of writes before a given disk operation."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Final

@@ -1,16 +1,14 @@
 """Helpers that run a sequence of writes and crash before a chosen disk operation."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
-from typing import Final, Literal, TypeAlias, get_args
+from typing import Final, Literal, get_args
 
 from totora.sim.env.disk import MemoryDisk
 
 __all__ = ["CRASHES", "QUIET", "Crash", "Crashed", "crashes_before", "end"]
 
-Crash: TypeAlias = Literal["lost", "kept", "torn", "killed"]
+Crash = Literal["lost", "kept", "torn", "killed"]
 """The effect of a crash on data that was not synced.
 
 killed: the kernel keeps the data until the next power failure.

@@ -1,7 +1,5 @@
 """Helpers that open a data directory as a node does, fill its log, and inspect its files."""
 
-from __future__ import annotations
-
 import random
 import struct
 from collections.abc import Generator

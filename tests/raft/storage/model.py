@@ -1,7 +1,5 @@
 """A simple in-memory model of a log, with which the tests compare the write-ahead log."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, field
 

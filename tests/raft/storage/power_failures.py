@@ -1,7 +1,5 @@
 """Writes a log at random while the power fails."""
 
-from __future__ import annotations
-
 import random
 from typing import Literal
 

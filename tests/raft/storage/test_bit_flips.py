@@ -3,8 +3,6 @@
 The node returns all acknowledged data, or an error names the damaged position.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

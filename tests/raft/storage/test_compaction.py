@@ -1,7 +1,5 @@
 """Tests of logs that are compacted or restart after a snapshot: their content, and which directories a start accepts."""
 
-from __future__ import annotations
-
 import random
 import sys
 import threading

@@ -3,8 +3,6 @@
 The log reports the position, and never truncates or returns damaged data.
 """
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -3,8 +3,6 @@
 Acknowledged entries stay, and truncated ones do not return.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.machinery.marks import marked

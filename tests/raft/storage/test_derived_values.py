@@ -3,8 +3,6 @@
 Random writes, snapshots, crashes and failed syncs, with small size limits. The checks read the files.
 """
 
-from __future__ import annotations
-
 import errno
 import random
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Tests of a crash before each disk operation of a long sequence of writes. No acknowledged data is lost."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.machinery.sizes import sized

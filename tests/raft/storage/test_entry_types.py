@@ -3,8 +3,6 @@
 Their commands must have the same wire format, whatever computed the fingerprint.
 """
 
-from __future__ import annotations
-
 import json
 import zlib
 from typing import Any, ClassVar

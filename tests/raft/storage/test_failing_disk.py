@@ -3,8 +3,6 @@
 The error names the file, the store closes, and no acknowledged data is lost.
 """
 
-from __future__ import annotations
-
 import errno
 import random
 import re

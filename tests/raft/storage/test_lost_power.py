@@ -1,7 +1,5 @@
 """Tests of power failures in the first start, in a repair, and in the update of the number of starts."""
 
-from __future__ import annotations
-
 import random
 from contextlib import suppress
 from typing import Final, Literal

@@ -1,7 +1,5 @@
 """Tests of opening a directory with snapshots: the restored state machine, the log, and the warnings."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from dataclasses import replace

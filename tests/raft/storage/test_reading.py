@@ -1,7 +1,5 @@
 """Tests of reads from the log. They return complete batches, up to a limit, and read few bytes from the disk."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.raft.storage.directory import (

@@ -1,7 +1,5 @@
 """Tests of the reserve file, which is prepared for the next segment, and of old records in it, which are never read."""
 
-from __future__ import annotations
-
 import errno
 import random
 

@@ -1,7 +1,5 @@
 """Tests of the sequence of segments and their footers. Opening a log is fast, however long it is."""
 
-from __future__ import annotations
-
 import random
 import tracemalloc
 from pathlib import Path

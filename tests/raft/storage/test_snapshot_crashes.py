@@ -3,8 +3,6 @@
 One sequence of operations is crashed before each of its disk operations. Random sequences are crashed before any operation.
 """
 
-from __future__ import annotations
-
 import errno
 import random
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Tests of snapshot files: their content is the same on every node, and damaged or wrong files are never used."""
 
-from __future__ import annotations
-
 import errno
 import random
 import zlib

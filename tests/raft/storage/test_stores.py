@@ -2,12 +2,9 @@
 a volatile node.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TypeAlias
 
 import pytest
 
@@ -23,7 +20,7 @@ from totora.raft.storage.wal import WriteAheadLog
 from totora.raft.system.disk import RealDisk
 from totora.sim.env.disk import MemoryDisk
 
-Make: TypeAlias = Callable[[], LogStore]
+type Make = Callable[[], LogStore]
 """A function that opens a store with the data of the previous one, if that data is durable."""
 
 LIMIT = 1 << 30

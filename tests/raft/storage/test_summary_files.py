@@ -1,7 +1,5 @@
 """The snapshot files of a log without a state machine are written again if they are damaged."""
 
-from __future__ import annotations
-
 import errno
 
 import pytest

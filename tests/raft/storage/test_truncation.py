@@ -3,8 +3,6 @@
 Truncated entries never return.
 """
 
-from __future__ import annotations
-
 import random
 import sys
 import threading

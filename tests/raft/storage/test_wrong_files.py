@@ -1,7 +1,5 @@
 """Tests of files that are truncated, missing or exchanged. The error names the file, and no data is removed."""
 
-from __future__ import annotations
-
 import random
 import zlib
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Data directories that programs with different entry types open."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from types import SimpleNamespace

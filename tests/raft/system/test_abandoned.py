@@ -1,7 +1,5 @@
 """Nodes that start in several threads at the same time release abandoned resources only once."""
 
-from __future__ import annotations
-
 import pytest
 
 from totora.raft.system import real

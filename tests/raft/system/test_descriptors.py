@@ -1,7 +1,5 @@
 """Tests a process without free file descriptors: its node continues to work, serves its peers, and refuses new clients."""
 
-from __future__ import annotations
-
 import gc
 import os
 import resource

@@ -1,7 +1,5 @@
 """Tests connections by host name: names with several addresses, name servers that do not answer, and the use of threads."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Tests that every event has a log message, and that it is a sentence that names the node."""
 
-from __future__ import annotations
-
 import ast
 import re
 import string

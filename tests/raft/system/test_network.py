@@ -1,7 +1,5 @@
 """Tests the real network: ports are released completely, and the handler of each stream is told exactly once that it ended."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -1,7 +1,5 @@
 """Tests the rate limit for frequent events, and that its memory is limited."""
 
-from __future__ import annotations
-
 from totora.raft.system.rate_limit import CAUSES_MAX, RateLimiter
 
 

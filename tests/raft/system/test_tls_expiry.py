@@ -1,7 +1,5 @@
 """Every certificate that a process uses is watched, and a failed reload is tried again."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """Tests TLS contexts from files: an error message says which file is wrong, and why."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from pathlib import Path

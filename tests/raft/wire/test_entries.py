@@ -1,7 +1,5 @@
 """A user's entries and their bytes: what is of the type comes back, what is not is refused, by either end's own words."""
 
-from __future__ import annotations
-
 import datetime as dt
 import random
 from collections.abc import Callable

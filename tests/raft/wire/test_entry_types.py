@@ -1,7 +1,5 @@
 """Who is let in by its entry type: nodes and clients of one wire form, and those of the first release by their fingerprint."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any, Final
 

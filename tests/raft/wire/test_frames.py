@@ -1,7 +1,5 @@
 """Frames on a byte stream: what is cut, what is refused at once, and that nothing is allocated on a stranger's word."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import struct

@@ -1,7 +1,5 @@
 """From `Rule.KEYED_RESULTS` on, the checksum of a result ties each value to its key or field."""
 
-from __future__ import annotations
-
 from collections import Counter, OrderedDict
 from dataclasses import dataclass
 from datetime import UTC, date, datetime

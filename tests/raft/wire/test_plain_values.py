@@ -1,7 +1,5 @@
 """Small dictionaries and lists are checked by msgspec alone. The walk in Python defines what is accepted, and how."""
 
-from __future__ import annotations
-
 import datetime as dt
 import enum
 import random

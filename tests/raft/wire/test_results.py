@@ -1,7 +1,5 @@
 """Errors of a state machine reach a client as they were raised."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Random runs notice wrong derived values, cross the size limits, and check the actions of operators."""
 
-from __future__ import annotations
-
 import copy
 from collections import Counter
 

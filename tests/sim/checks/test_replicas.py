@@ -3,8 +3,6 @@
 It reports state that would be lost, and checks upgrades that rename or remove attributes.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from typing import Any, Final

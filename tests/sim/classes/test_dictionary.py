@@ -1,7 +1,5 @@
 """Tests of a replicated dictionary under all faults. It is linearizable, keys expire in time, and watchers miss no change."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.machinery.marks import marked

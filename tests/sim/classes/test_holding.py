@@ -1,7 +1,5 @@
 """Random runs of locks, queues and barriers. No two clients hold the same lock, and no job is lost."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

@@ -1,7 +1,5 @@
 """Random runs of the time, IDs, timers, events and idempotency keys of commands."""
 
-from __future__ import annotations
-
 import pytest
 
 from totora.sim.simulation import Plan, simulate

@@ -3,8 +3,6 @@
 It reports code that reads a clock or a random number in the simulation, and does not affect other code.
 """
 
-from __future__ import annotations
-
 import asyncio
 import datetime as dt
 import logging

@@ -1,7 +1,5 @@
 """Tests of determinism: the same plan gives exactly the same trace in every process and for every PYTHONHASHSEED."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import subprocess

@@ -3,15 +3,13 @@
 If the order of a set affects a state machine, the first run reports the line. Other uses are allowed.
 """
 
-from __future__ import annotations
-
 import importlib
 import sys
 import textwrap
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import ModuleType
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import pytest
 
@@ -19,7 +17,7 @@ from totora.sim import Cluster, NondeterminismError, World
 from totora.sim.determinism.guard import guarded
 from totora.sim.determinism.instrumentation import instrument
 
-Write: TypeAlias = Callable[..., ModuleType]
+type Write = Callable[..., ModuleType]
 
 
 @pytest.fixture

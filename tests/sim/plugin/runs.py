@@ -1,17 +1,15 @@
 """Runs pytest with the plugin on a generated test file."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 import pytest
 
 from support.waiting import HANG_S
 from tests.machinery.programs import Program
 
-Run: TypeAlias = Callable[..., pytest.RunResult]
+type Run = Callable[..., pytest.RunResult]
 
 HEAD: Final = """
 import pytest

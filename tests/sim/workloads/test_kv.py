@@ -3,8 +3,6 @@
 The history of the clients is linearizable, all replicas agree, and seeded bugs are found.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import cache

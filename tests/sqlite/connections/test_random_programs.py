@@ -1,7 +1,6 @@
 """Random programs have the same outcomes with a connection as with `sqlite3`, after each step."""
 
 import sqlite3
-import sys
 from contextlib import closing
 from functools import partial
 from itertools import chain, product
@@ -116,8 +115,7 @@ SETTINGS = {
     "row_factory": [None, sqlite3.Row, lambda cursor, row: (cursor.description[0][0], *row)],
     "text_factory": [str, str, bytes, len],
 }
-if sys.version_info >= (3, 12):
-    SETTINGS["autocommit"] = [True, False, -1, -1, "wrong"]
+SETTINGS["autocommit"] = [True, False, -1, -1, "wrong"]
 
 
 class Array:

@@ -1,7 +1,5 @@
 """Deploy random sets of edits of SQLite methods in the simulator. The exit code is 1 if a run fails."""
 
-from __future__ import annotations
-
 import argparse
 import math
 import shlex

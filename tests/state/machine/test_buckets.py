@@ -1,7 +1,5 @@
 """Tests of the mapping that can change while a snapshot of it is written. They compare it with a plain dictionary."""
 
-from __future__ import annotations
-
 import random
 import zlib
 

@@ -1,7 +1,5 @@
 """A node never ignores a method that a machine provides through `__getattr__`: it uses it, or refuses the machine."""
 
-import sys
-from contextlib import nullcontext
 from functools import wraps
 
 import pytest
@@ -51,8 +49,6 @@ def forwarding(names, name):
 
 def refusal(name):
     """Python 3.11 still finds such a method when it checks a protocol."""
-    if sys.version_info < (3, 12):
-        return nullcontext()
     return pytest.raises(ConfigurationError, match=rf"ignore Wrapper\.{name}, .*__getattr__")
 
 

@@ -1,7 +1,5 @@
 """Tests of the errors for classes that are no state machines."""
 
-from __future__ import annotations
-
 import pytest
 
 from totora.errors import ConfigurationError

@@ -3,8 +3,6 @@
 All machines keep named rows. A command adds one, and may read how many there are, so that its outcome shows a damage.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """A query that joins an open group skips some checks and has no callback of its own, but keeps its own outcome."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from concurrent.futures import ThreadPoolExecutor

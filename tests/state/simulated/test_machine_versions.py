@@ -3,8 +3,6 @@
 Replicas of two versions apply each command with the same result.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import pytest

@@ -1,7 +1,5 @@
 """A part of a node is called after each slice while it has work, and the simulator notices one that has not registered."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.machinery import probe

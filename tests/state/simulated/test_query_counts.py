@@ -3,8 +3,6 @@
 The limits leave room for one or two more calls. Raise them if clearer code needs more.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 

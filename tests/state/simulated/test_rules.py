@@ -1,7 +1,5 @@
 """Entries of release 0.1.0 keep their effect, and new ones follow the later rules (docs/design/rules.md)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

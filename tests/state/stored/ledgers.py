@@ -1,7 +1,5 @@
 """Stored machines with SQLite, written by hand. Each class adds some optional methods."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """`check_stored_machine` accepts correct machines, and names the error of each wrong one."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 

@@ -1,7 +1,5 @@
 """`leading()` with a stored machine begins only when the thread of the machine has done all earlier work."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.state.stored.ledgers import FullLedger

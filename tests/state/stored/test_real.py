@@ -1,7 +1,5 @@
 """Stored machines on real nodes: their thread, their directory, and what a node refuses."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import threading

@@ -1,7 +1,5 @@
 """Stored machines on simulated nodes, with crashes at chosen moments."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import random

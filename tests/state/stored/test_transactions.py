@@ -1,7 +1,5 @@
 """A failure inside a machine's database loses no acknowledged command and no result, whatever it does to the transaction."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import sqlite3

@@ -1,7 +1,5 @@
 """A snapshot shares the thread of a stored machine with its commands."""
 
-from __future__ import annotations
-
 import asyncio
 from statistics import mode
 

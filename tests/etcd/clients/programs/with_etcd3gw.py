@@ -1,7 +1,5 @@
 """Uses keys, leases, locks, transactions and watches through etcd3gw, a client of etcd's JSON API. Arguments: HOST PORT."""
 
-from __future__ import annotations
-
 import base64
 import sys
 from importlib import import_module

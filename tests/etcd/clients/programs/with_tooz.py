@@ -1,7 +1,5 @@
 """Uses locks and groups of tooz, OpenStack's library for coordination, through etcd's JSON API. Arguments: HOST PORT."""
 
-from __future__ import annotations
-
 import sys
 from importlib import import_module
 from typing import Any

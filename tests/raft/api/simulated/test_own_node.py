@@ -1,7 +1,5 @@
 """A request that depends on the node has the same outcome as for a client that cannot move to the leader."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from dataclasses import dataclass

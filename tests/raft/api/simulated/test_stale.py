@@ -3,10 +3,7 @@
 Any node answers them immediately, and the data is never older than requested, even during partitions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import pytest
 
@@ -16,10 +13,8 @@ from totora.errors import InvalidRequest, Unavailable
 from totora.sim.workloads.key_value import Command, Get, KeyValue, Put
 from totora.sim.world import Host, World
 
-R = TypeVar("R")
 
-
-def play(scenario: Callable[[World], Awaitable[R]], **options: object) -> R:
+def play[R](scenario: Callable[[World], Awaitable[R]], **options: object) -> R:
     return World(1, **options).run(scenario)  # type: ignore[arg-type]
 
 

@@ -3,12 +3,10 @@
 A watcher gets every entry once and in order, and the watch ends only when the log or node does.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -21,12 +19,10 @@ from totora.sim import Cluster, Pending
 from totora.sim.workloads.key_value import Command, CompareAndSet, KeyValue, Put
 from totora.sim.world import Host, World
 
-R = TypeVar("R")
-
 SHORT_LOGS = Settings(segment_bytes=8 << 10, snapshot_bytes=8 << 10)
 
 
-def play(scenario: Callable[[World], Awaitable[R]], **options: Any) -> R:
+def play[R](scenario: Callable[[World], Awaitable[R]], **options: Any) -> R:
     return World(1, **options).run(scenario)
 
 

@@ -1,7 +1,5 @@
 """The timeout of a client's call counts, however long the backlog of the state machine is."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

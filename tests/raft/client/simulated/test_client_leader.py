@@ -1,7 +1,5 @@
 """A client moves to the leader when that is possible, and loses nothing when it is not."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Tests of many clients that make one call at a time, as web workers do."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 from itertools import permutations

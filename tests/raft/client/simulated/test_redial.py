@@ -1,7 +1,5 @@
 """How often a client dials while no node accepts it. The times are simulated."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

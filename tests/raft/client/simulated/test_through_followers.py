@@ -1,10 +1,8 @@
 """Tests of the duration of calls through a follower: one more round trip than at the leader, and no heartbeat interval."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from itertools import combinations
-from typing import Any, TypeAlias
+from typing import Any
 
 import pytest
 
@@ -19,7 +17,7 @@ ROUND_TRIP_S = 2 * DELAY_S
 SLACK_S = 0.003
 """The time for disks and turns of the event loop. The heartbeat interval is 0.1 s."""
 
-Call: TypeAlias = Callable[[Any], Awaitable[object]]
+type Call = Callable[[Any], Awaitable[object]]
 
 
 class Calls:

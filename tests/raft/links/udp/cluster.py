@@ -1,7 +1,5 @@
 """Nodes over UDP on this loop, a network that loses, doubles and reorders datagrams, and a socket that speaks for anybody."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import random

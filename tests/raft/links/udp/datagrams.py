@@ -1,9 +1,7 @@
 """Examples of each kind of datagram."""
 
-from __future__ import annotations
-
 import zlib
-from typing import Any, Final, TypeAlias, get_args
+from typing import Any, Final, get_args
 
 import msgspec
 
@@ -13,7 +11,7 @@ from totora.raft.core.messages import Message, StateReport
 from totora.raft.core.summary import Snapshot
 from totora.types import Number
 
-_OrNone: TypeAlias = Number | None
+_OrNone = Number | None
 KINDS: Final[tuple[type[Any], ...]] = get_args(Message)
 
 

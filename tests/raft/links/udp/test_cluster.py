@@ -1,7 +1,5 @@
 """A cluster whose nodes talk JSON over UDP: it does what every cluster does, and a person can read along."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

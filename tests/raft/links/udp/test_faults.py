@@ -1,7 +1,5 @@
 """Datagrams get lost, come twice and overtake each other: entries do not."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from functools import partial

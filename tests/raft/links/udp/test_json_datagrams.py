@@ -1,7 +1,5 @@
 """Messages as JSON in datagrams: what is said arrives, what is damaged does not."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import random

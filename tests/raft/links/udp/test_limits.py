@@ -1,7 +1,5 @@
 """What one datagram cannot carry is refused before it is sent, and a log that holds such a batch is not opened."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 from pathlib import Path

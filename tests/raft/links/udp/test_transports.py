@@ -1,7 +1,5 @@
 """Nodes of one cluster that were given different transports: they do not talk, and both say what to do."""
 
-from __future__ import annotations
-
 import dataclasses
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Datagrams from whoever can reach a node's address: they are counted, answered at most now and then, and change nothing."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -1,7 +1,5 @@
 """A simulated run in which power, processes and links fail."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from totora.errors import RaftError

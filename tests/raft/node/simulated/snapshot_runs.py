@@ -1,21 +1,17 @@
 """Simulated runs in which nodes take snapshots."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from totora import Settings
 from totora.sim.workloads.key_value import Command, KeyValue, Put
 from totora.sim.world import Host, World
 
-R = TypeVar("R")
-
 SETTINGS = Settings(segment_bytes=8 << 10, snapshot_bytes=8 << 10)
 VALUE = "x" * 500
 
 
-def play(scenario: Callable[[World], Awaitable[R]], settings: Settings = SETTINGS, **options: Any) -> R:
+def play[R](scenario: Callable[[World], Awaitable[R]], settings: Settings = SETTINGS, **options: Any) -> R:
     chosen: dict[str, Any] = {"machine": KeyValue, "entry_type": Command, "settings": settings, **options}
     return World(1, **chosen).run(scenario)
 

@@ -1,7 +1,5 @@
 """A leader replaces damaged snapshots, even if nothing can be committed until a follower has one."""
 
-from __future__ import annotations
-
 import pytest
 
 from totora import Settings

@@ -3,12 +3,10 @@
 All hosts use the same command, and faults happen during the discovery.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -23,8 +21,6 @@ from totora.sim.world import PORT, Host, World, read_all
 from totora.types import Address
 
 pytestmark = pytest.mark.slow
-
-R = TypeVar("R")
 
 
 class Named:
@@ -59,7 +55,7 @@ class Named:
         ]
 
 
-def play(scenario: Callable[[Named], Awaitable[R]], seed: int = 1, *, size: int = 3, expect: int = 3) -> R:
+def play[R](scenario: Callable[[Named], Awaitable[R]], seed: int = 1, *, size: int = 3, expect: int = 3) -> R:
     async def named(world: World) -> R:
         return await scenario(Named(world, expect))
 

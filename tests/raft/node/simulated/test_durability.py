@@ -1,7 +1,5 @@
 """Tests that each vote, acknowledgement and response leaves only after the sync on which it depends."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """A log without a state machine accepts a new form of entry at once, so its errors say in which order to upgrade."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

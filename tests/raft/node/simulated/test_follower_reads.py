@@ -1,7 +1,5 @@
 """Reads at a follower of running nodes: their round trips, and requests that outlive their process."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import permutations
 

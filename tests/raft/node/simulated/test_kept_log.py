@@ -1,7 +1,5 @@
 """A log without a state machine keeps what its settings promise, on every node and after every change."""
 
-from __future__ import annotations
-
 from copy import deepcopy
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of members that join over slow connections, or with a state that takes minutes to transfer and verify."""
 
-from __future__ import annotations
-
 import random
 from base64 import b85encode
 from collections.abc import Callable

@@ -2,10 +2,7 @@
 without a round trip (thesis 6.4.1).
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import pytest
 
@@ -16,12 +13,10 @@ from totora.errors import InvalidRequest
 from totora.sim.workloads.key_value import Command, Get, KeyValue, Put
 from totora.sim.world import Host, World
 
-R = TypeVar("R")
-
 LEASE_S = 0.5
 
 
-def play(scenario: Callable[[World], Awaitable[R]], **options: object) -> R:
+def play[R](scenario: Callable[[World], Awaitable[R]], **options: object) -> R:
     return World(1, **options).run(scenario)  # type: ignore[arg-type]
 
 

@@ -1,11 +1,8 @@
 """Tests of membership changes with the production node in virtual time: members join, leave, move and are replaced."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from itertools import combinations
-from typing import TypeVar
 
 import pytest
 
@@ -27,8 +24,6 @@ from totora.sim.env.disk import MemoryDisk
 from totora.sim.world import PORT, Host, World
 from totora.types import Membership
 
-R = TypeVar("R")
-
 TCP = Settings(segment_bytes=64 << 10)
 UDP = Settings(segment_bytes=64 << 10, transport="udp")
 BOTH = pytest.mark.parametrize("settings", [TCP, UDP], ids=["tcp", "udp"])
@@ -37,7 +32,7 @@ STALL_MAX_S = 0.5
 """The maximum interruption of appends while members change."""
 
 
-def play(scenario: Callable[[World], Awaitable[R]], seed: int = 1, **options: object) -> R:
+def play[R](scenario: Callable[[World], Awaitable[R]], seed: int = 1, **options: object) -> R:
     return World(seed, **options).run(scenario)  # type: ignore[arg-type]
 
 

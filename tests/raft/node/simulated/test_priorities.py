@@ -2,8 +2,6 @@
 and after a restart.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.machinery.marks import marked

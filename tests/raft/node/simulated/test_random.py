@@ -1,7 +1,5 @@
 """Random runs of a cluster with clients, all kinds of faults and all checks."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

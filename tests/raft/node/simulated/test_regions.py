@@ -1,7 +1,5 @@
 """Tests of clusters with long distances between the nodes: the time without a leader."""
 
-from __future__ import annotations
-
 import statistics
 from itertools import combinations
 from typing import Final

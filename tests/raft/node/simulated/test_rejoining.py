@@ -1,7 +1,5 @@
 """A node with an empty directory joins under the ID of an earlier member, whose history it replays."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.machinery import probe

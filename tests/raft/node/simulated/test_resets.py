@@ -1,7 +1,5 @@
 """After connections between nodes were reset, no request waits for its timeout: it ends soon after they are replaced."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from itertools import cycle

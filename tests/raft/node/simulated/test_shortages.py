@@ -1,7 +1,5 @@
 """Tests of full disks and of processes without free file descriptors. A node stops only if a write needs the missing resource."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.raft.node.simulated.snapshot_runs import VALUE, events, fill, play, settled

@@ -1,7 +1,5 @@
 """Tests of snapshots in complete clusters: short logs, restarted nodes, interrupted transfers and different state machines."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from typing import Any

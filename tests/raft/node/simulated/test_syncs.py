@@ -4,8 +4,6 @@ An unnecessary sync makes every write slower, and a missing one loses data. `kil
 because the kernel keeps unsynced data.
 """
 
-from __future__ import annotations
-
 import ast
 import sys
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Tests of the production node with a virtual clock, network and disk. They check the behaviour for users in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib
@@ -10,7 +8,6 @@ import subprocess
 import sys
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
@@ -22,14 +19,13 @@ from totora.sim.world import Host, World, read_all
 
 pytestmark = pytest.mark.slow
 
-R = TypeVar("R")
 ROOT = Path(__file__).parents[4]
 
 TCP = Settings(segment_bytes=64 << 10)
 UDP = Settings(segment_bytes=64 << 10, transport="udp")
 
 
-def play(scenario: Callable[[World], Awaitable[R]], seed: int = 1, **options: object) -> R:
+def play[R](scenario: Callable[[World], Awaitable[R]], seed: int = 1, **options: object) -> R:
     return World(seed, **options).run(scenario)  # type: ignore[arg-type]
 
 

@@ -5,8 +5,6 @@ The check decodes the network traffic between nodes, including handshakes. For e
 without the unsynced writes, and compares them with the message.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from dataclasses import dataclass

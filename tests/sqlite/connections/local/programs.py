@@ -81,7 +81,7 @@ class Visitor:
             self.request = Request(uses_snapshots=True) if self.random.random() < 0.9 else None
             try:
                 self.random.choice([self.page, self.page, self.transaction])()
-            except (sqlite3.OperationalError, OutcomeUnknown):
+            except sqlite3.OperationalError, OutcomeUnknown:
                 self.db.rollback()
 
 

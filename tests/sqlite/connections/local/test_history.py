@@ -50,7 +50,9 @@ def violations_in(events):
         found["an update is lost"] += total != writes
         found["a snapshot has changed"] += kind == "changed snapshot"
     states = sorted({tuple(each.row[1:]) for each in events}, key=sum)
-    found["two states have no order"] = sum(any(map(int.__gt__, *pair)) for pair in pairwise(states))
+    found["two states have no order"] = sum(
+        any(map(int.__gt__, *pair, strict=False)) for pair in pairwise(states)
+    )
     return +found
 
 
