@@ -8,35 +8,35 @@
 #   tools/setup.sh etcd       the same, and further clients for tests/etcd: .venv-etcd and build/kubernetes
 #   tools/setup.sh sqlite     build/sqlite: three versions of SQLite, for the tests of its upgrade
 #   tools/setup.sh s3         build/s3: restic and a server for S3, for the test of copied backups
-# PYTHON=... names the interpreter; without it the first of python3, python3.15 ... python3.11 that will do is taken.
+#   tools/setup.sh django     .venv-django: the oldest and the newest supported Django, for tests/django
+#   tools/setup.sh lowest     build/lowest: the lowest dependencies that pyproject.toml allows
+#   tools/setup.sh released   build/released: Python 3.11, on which tests/released runs nodes of the last release
+# PYTHON=... names the interpreter. Without it, tools/find_python.sh chooses one.
 set -eu
 
 venv=.venv
-pip="$venv/bin/python -m pip --disable-pip-version-check"
 
 new_enough() {
-    "$1" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null
+    PYTHON=$1 tools/find_python.sh >/dev/null 2>&1
 }
 
-find_python() {
-    without_venv=
-    for candidate in ${PYTHON:-python3 python3.15 python3.14 python3.13 python3.12 python3.11}; do
-        new_enough "$candidate" || continue
-        if "$candidate" -c 'import ensurepip, venv' 2>/dev/null; then
-            echo "$candidate"
-            return
-        fi
-        without_venv=${without_venv:-$candidate}
-    done
-    if [ -n "$without_venv" ]; then
-        package=$("$without_venv" -c 'import sys; print("python3.%d-venv" % sys.version_info[1])')
-        echo "error: $without_venv cannot make virtual environments: its module 'venv' or 'ensurepip' is missing." >&2
-        echo "       On Debian and Ubuntu: apt-get install python3-venv   (or $package)" >&2
-    else
-        echo "error: no Python 3.11 or newer among: ${PYTHON:-python3 python3.15 python3.14 python3.13 python3.12 python3.11}" >&2
-        echo "       Install one, or name it: make PYTHON=/path/to/python3" >&2
-    fi
-    return 1
+# create_environment FOLDER: an environment with the Python of .venv. It replaces one whose Python is too old.
+create_environment() {
+    new_enough "$1/bin/python" || "$venv/bin/python" -m venv --clear "$1"
+}
+
+# install_pins FOLDER NAME [OPTION...]: install requirements/NAME.txt into that environment.
+install_pins() {
+    folder=$1 pins=requirements/$2.txt
+    shift 2
+    # --no-deps: the file names every package, and pip may ask for an extra of one that has none in it.
+    "$folder/bin/python" -m pip --disable-pip-version-check install --quiet --root-user-action ignore --no-deps \
+        --require-hashes --only-binary :all: "$@" --requirement "$pins"
+}
+
+# install_project FOLDER
+install_project() {
+    "$1/bin/python" -m pip --disable-pip-version-check install --quiet --no-deps --no-build-isolation --no-index --editable .
 }
 
 # build_go PROGRAM PACKAGE. The versions are pinned in go.mod; Debian 12 and conda-forge have only etcd 3.4.
@@ -47,22 +47,19 @@ build_go() {
 
 case ${1-} in
 python)
-    pins=requirements/${2-dev}.txt
     if [ -n "${PYTHON-}" ] || ! new_enough "$venv/bin/python"; then
-        python=$(find_python)
+        python=$(tools/find_python.sh)
         "$python" -m venv --clear "$venv"
     fi
-    printf '%-9s %s\n' setup "$venv, $("$venv/bin/python" --version), packages of $pins"
-    # --no-deps: the file names every package, and pip may ask for an extra of one that has none in it.
-    $pip install --quiet --no-deps --require-hashes --only-binary :all: --requirement "$pins"
+    printf '%-9s %s\n' setup "$venv, $("$venv/bin/python" --version), packages of requirements/${2-dev}.txt"
+    install_pins "$venv" "${2-dev}"
     ;;
 project)
-    $pip install --quiet --no-deps --no-build-isolation --no-index --editable .
+    install_project "$venv"
     ;;
 bench)
     printf '%-9s %s\n' setup 'packages of requirements/bench.txt'
-    $pip install --quiet --no-deps --require-hashes --only-binary :all: --no-binary pysyncobj \
-        --requirement requirements/bench.txt
+    install_pins "$venv" bench --no-binary pysyncobj
     printf '%-9s %s\n' setup 'build/peers, programs for the comparisons'
     rm -f build/peers/go-raft-node # After a failed build, an outdated one would be measured.
     build_go etcd-clients . &&
@@ -86,9 +83,8 @@ go)
 etcd)
     # An environment of its own, because the clients need other versions of some packages than the project.
     printf '%-9s %s\n' setup '.venv-etcd, packages of requirements/etcd.txt'
-    [ -x .venv-etcd/bin/python ] || "$venv/bin/python" -m venv .venv-etcd
-    .venv-etcd/bin/python -m pip --disable-pip-version-check install --quiet --no-deps --require-hashes \
-        --only-binary :all: --no-binary python-etcd,ydiff --requirement requirements/etcd.txt
+    create_environment .venv-etcd
+    install_pins .venv-etcd etcd --no-binary python-etcd,ydiff
     "$0" go
     if ! command -v kube-apiserver >/dev/null; then
         printf '%-9s %s\n' setup 'build/kubernetes, programs of Kubernetes'
@@ -111,8 +107,35 @@ s3)
         restic=0.18 seaweedfs=4.18 >/dev/null ||
         echo 'note: copies to S3 are not tested, because micromamba cannot install restic and SeaweedFS' >&2
     ;;
+django)
+    printf '%-9s %s\n' setup '.venv-django, the oldest and the newest Django'
+    for age in oldest newest; do
+        create_environment ".venv-django/$age"
+        # The tests import only a small part of these packages.
+        install_pins ".venv-django/$age" django --no-compile
+        install_project ".venv-django/$age"
+    done
+    install_pins .venv-django/oldest django-oldest --no-compile
+    ;;
+lowest)
+    printf '%-9s %s\n' setup 'build/lowest, packages of requirements/test.txt and lowest.txt'
+    create_environment build/lowest
+    install_pins build/lowest test
+    # These releases work with Python 3.15, but are older than it, so they have no wheels for it.
+    install_pins build/lowest lowest --no-binary pyyaml,regex
+    install_project build/lowest
+    ;;
+released)
+    printf '%-9s %s\n' setup 'build/released, Python 3.11 with the packages of requirements/released.txt'
+    if micromamba create --yes --quiet --prefix "$PWD/build/released" --override-channels --channel conda-forge \
+        python=3.11 >/dev/null; then
+        install_pins build/released released
+    else
+        echo 'note: nodes on Python 3.11 are not tested, because micromamba cannot install it' >&2
+    fi
+    ;;
 *)
-    sed -n '2,11s/^# //p' "$0" >&2
+    sed -n '2,14s/^# //p' "$0" >&2
     exit 2
     ;;
 esac

@@ -1,4 +1,4 @@
-"""Check that the pins have wheels on each supported Python and platform: `python tools/wheels.py UV`.
+"""Check that the pins have wheels on each supported platform: `python tools/wheels.py UV PYTHON_VERSION`.
 
 `tools/setup.sh` installs only wheels, so one missing wheel stops `make demo` or `make test`.
 That is an error if another version of the package has the wheel. Otherwise no pin helps, and it is only reported.
@@ -7,7 +7,6 @@ That is an error if another version of the package has the wheel. Otherwise no p
 import subprocess
 import sys
 import tomllib
-from collections import defaultdict
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -20,17 +19,10 @@ PLATFORMS: Final = {
 }
 """The pins of each platform. Those of `dev` include those of `test` and `demo`."""
 
-CLASSIFIER: Final = "Programming Language :: Python :: "
-
 
 class Target(NamedTuple):
     python: str
     platform: str
-
-
-def supported_pythons() -> list[str]:
-    classifiers = tomllib.loads(Path("pyproject.toml").read_text())["project"]["classifiers"]
-    return [each.removeprefix(CLASSIFIER) for each in classifiers if each.startswith(f"{CLASSIFIER}3.")]
 
 
 def resolve(uv: str, target: Target, requirements: str, *options: str) -> subprocess.CompletedProcess[str]:
@@ -57,21 +49,19 @@ def pin_with_wheel(uv: str, target: Target, pin: str) -> str | None:
     return resolved.stdout.strip() or None
 
 
-def main(uv: str) -> int:
-    gaps: defaultdict[tuple[str, str, str | None], list[str]] = defaultdict(list)
+def main(uv: str, python: str) -> int:
+    has_failed = False
     for platform in PLATFORMS:
-        for python in supported_pythons():
-            target = Target(python, platform)
-            for pin in pins_without_wheel(uv, target):
-                gaps[pin, platform, pin_with_wheel(uv, target, pin)].append(python)
-    for (pin, platform, other), pythons in gaps.items():
-        gap = f"{pin} has no wheel for Python {', '.join(pythons)} on {platform}"
-        if other is None:
-            print(f"note: {gap}, and no other version has one", file=sys.stderr)
-        else:
-            print(f"error: {gap}, but {other} has one: require it in requirements/*.in", file=sys.stderr)
-    return int(any(other is not None for _, _, other in gaps))
+        target = Target(python, platform)
+        for pin in pins_without_wheel(uv, target):
+            gap = f"{pin} has no wheel for Python {python} on {platform}"
+            if other := pin_with_wheel(uv, target, pin):
+                print(f"error: {gap}, but {other} has one: require it in requirements/*.in", file=sys.stderr)
+                has_failed = True
+            else:
+                print(f"note: {gap}, and no other version has one", file=sys.stderr)
+    return int(has_failed)
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1]))
+    sys.exit(main(*sys.argv[1:]))
