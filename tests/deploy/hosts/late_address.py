@@ -21,7 +21,7 @@ def start_server():
     """A plain web server stands in for the node, with the ports, the network and the restart policy of the Compose file."""
     site = yaml.safe_load((DEPLOY / "compose-site.yaml").read_text())
     web = {key: site["services"]["web"][key] for key in ("ports", "restart", "init")}
-    web |= {"image": "python:3.15-slim", "command": "/usr/bin/python3 -m http.server 7000"}
+    web |= {"image": "python:3.15-slim", "command": "/usr/local/bin/python -m http.server 7000"}
     text = json.dumps({"name": site["name"], "services": {"web": web}, "networks": site["networks"]})
     variables = f"NODE_HOST={ADDRESS} NODE_ADDRESS={ADDRESS}:7000"
     on(1, f"{variables} docker compose --file - up --detach --force-recreate", stdin=text)
