@@ -27,7 +27,7 @@ require_originals
 configure "$FIRST"
 export MIGRATIONS_STATE="This run has not begun the migrations of release $release."
 find_pause
-require_pause_for_older_sqlite "$release"
+require_pause_for_other_versions "$release"
 require_pause_for_breaking_migrations "$release"
 if will_be_paused; then pause_site; fi
 echo "Taking a backup."

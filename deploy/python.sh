@@ -44,7 +44,7 @@ choose_python() {
             installer/bin/pip install --quiet $INSTALLER >&2
             installer/bin/python install_python.py /srv/pythons $version '${CONDA_MIRROR:-conda-forge}'" <install_python.py ||
             fail "host $1 could not install Python $version. It needs PyPI and conda-forge for that." \
-                "Without them, name an interpreter that all hosts have in environment, as in HOST_PYTHON=/usr/bin/python3."
+                "Without them, name an interpreter that all hosts have in environment, as in HOST_PYTHON=/usr/local/bin/python$DEFAULT_VERSION."
     fi
 }
 
