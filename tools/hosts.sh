@@ -25,6 +25,9 @@ CGROUPS=$(awk '$3 == "cgroup2" || ($3 == "cgroup" && $4 ~ /name=systemd/) {print
 PACKAGES=systemd,systemd-sysv,dbus,python3,python3-venv,curl,iproute2,procps,sqlite3,openssh-server,openssh-client,ca-certificates
 WHEELS="hatchling msgspec click rich h11 hpack bcrypt PyYAML cryptography uvloop django regex whitenoise sqlalchemy alembic
     fastapi flask gunicorn uvicorn"
+# The run "upgrade" begins with a Django site that has the totora of this commit, on Debian's Python.
+export FORMER_COMMIT=bfd4c707b
+FORMER_WHEELS="hatchling msgspec click rich h11 hpack cryptography uvloop django regex gunicorn"
 OWN_SUITE=$(. /etc/os-release && echo "$VERSION_CODENAME")
 SUITE=$OWN_SUITE FIRST_PACKAGES=$PACKAGES TEST=tests.deploy.hosts
 # tools/containers.sh sets this variable.
@@ -57,13 +60,14 @@ fetch_debian() {
     mv "$CACHE/debian.new" "$CACHE/debian"
 }
 
-# The hosts cannot pull python:3.15-slim, so this file stands in for it. It has Debian's own Python, which is older.
+# The hosts cannot pull python:3.15-slim, so this file stands in for it. Its Python comes from conda-forge.
 make_base_image() {
     local image=$CACHE/image
     rm -rf --one-file-system "$image"
     cp -a "$CACHE/debian" "$image"
     # This gives python, pip and the packages the same paths as in the official image.
-    chroot "$image" python3 -m venv /usr/local
+    cp -a "$CACHE/share/python" "$image/opt/python"
+    chroot "$image" /opt/python/bin/python -m venv /usr/local
     printf '[global]\nno-index = true\nfind-links = http://10.0.0.10:8001\ntrusted-host = 10.0.0.10\n' >"$image/etc/pip.conf"
     rm -rf "$image"/{etc/apt/sources.list,var/cache/apt/*,var/lib/apt/lists/*,usr/share/{doc,man,locale}}
     mkdir -p "$CACHE/share"
@@ -111,38 +115,47 @@ adapt_debian() {
     mv "$new" "$BASE"
 }
 
-# The hosts get a copy of the packages that upload.sh would fetch, and wheels for that Python.
+# The hosts get a copy of the packages that upload.sh would fetch. Host 10 and the stand-in image use them as share/python.
 add_default_python() {
     local python
-    rm -rf "$CACHE/installer" "$CACHE/share/conda-forge"
+    rm -rf "$CACHE/installer" "$CACHE/share/conda-forge" "$CACHE/share/python"
     python3 -m pip --python /usr/bin/python3 download --quiet --dest "$CACHE/share/wheels" "$INSTALLER"
     python3 -m pip --python /usr/bin/python3 install --quiet --root-user-action ignore --target "$CACHE/installer" "$INSTALLER"
     cd "$CACHE/installer"
     PYTHONPATH=. /usr/bin/python3 "$ROOT/tests/deploy/hosts/mirror.py" "$CACHE/share/conda-forge" "$DEFAULT_VERSION"
     python=$(PYTHONPATH=. /usr/bin/python3 "$ROOT/deploy/install_python.py" "$PWD" "$DEFAULT_VERSION" "$CACHE/share/conda-forge")
     cd "$ROOT"
-    python3 -m pip --python "$python" download --quiet --only-binary :all: \
-        --dest "$CACHE/share/wheels" --constraint "$CACHE/pins.new" $WHEELS
+    mv "${python%/bin/python}" "$CACHE/share/python"
+}
+
+# Prints the versions in the file of requirements that is its input, without the hashes.
+pins_in() { grep -oE '^[A-Za-z0-9_.-]+==[^ ;]+( ; [^\\]*)?'; }
+
+# add_wheels PYTHON PINS NAME...: downloads these packages for that interpreter.
+add_wheels() {
+    echo "$2" >"$CACHE/constraints"
+    python3 -m pip --python "$1" download --quiet --only-binary :all: \
+        --dest "$CACHE/share/wheels" --constraint "$CACHE/constraints" "${@:3}"
 }
 
 prepare() {
-    local pins
+    local pins wanted
     . "$ROOT/deploy/python.sh"
     [ ! -d "$BASE" ] || compgen -G "$BASE/var/cache/apt/archives/cron_*" >/dev/null || fail "remove the outdated $CACHE"
+    pins=$(pins_in <"$ROOT/requirements/dev.txt")
+    wanted=$(echo "$pins"; echo $WHEELS $FORMER_WHEELS $FORMER_COMMIT $INSTALLER $DEFAULT_VERSION)
+    if [ "$wanted" != "$(cat "$CACHE/pins" 2>/dev/null)" ]; then
+        rm -rf "$CACHE/pins" "$CACHE/share/wheels"
+        add_default_python
+        add_wheels "$CACHE/share/python/bin/python" "$pins" $WHEELS
+        # The hosts have the same release of Debian as this machine, and so the same Python.
+        [ -n "$WITH_DOCKER" ] ||
+            add_wheels /usr/bin/python3 "$(git -C "$ROOT" show "$FORMER_COMMIT:requirements/dev.txt" | pins_in)" $FORMER_WHEELS
+        echo "$wanted" >"$CACHE/pins"
+    fi
     if [ ! -d "$BASE" ]; then
         [ -d "$CACHE/debian" ] || fetch_debian
         adapt_debian
-    fi
-    pins=$(grep -oE '^[A-Za-z0-9_.-]+==[^ ;]+( ; [^\\]*)?' "$ROOT/requirements/dev.txt"; echo "#" $WHEELS $INSTALLER $DEFAULT_VERSION)
-    if [ "$pins" != "$(cat "$CACHE/pins" 2>/dev/null)" ]; then
-        echo "$pins" >"$CACHE/pins.new"
-        rm -rf "$CACHE/share/wheels"
-        # pip chooses among the pins by the Python that runs it, so that one must not be newer than that of the hosts.
-        python3 -m pip --python /usr/bin/python3 download --quiet --only-binary :all: \
-            --dest "$CACHE/share/wheels" --constraint "$CACHE/pins.new" \
-            --python-version "$(chroot "$BASE" python3 -V | cut -d' ' -f2)" $WHEELS
-        [ -n "$WITH_DOCKER" ] || add_default_python
-        mv "$CACHE/pins.new" "$CACHE/pins"
     fi
 }
 

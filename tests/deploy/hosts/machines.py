@@ -13,6 +13,9 @@ IDS: Final = (1, 2, 3)
 DESK: Final = 10
 """The reader's computer, which is also the balancer."""
 
+DEFAULT_PYTHON: Final = "/share/python/bin/python"
+DEBIANS_PYTHON: Final = "/usr/bin/python3"
+
 HANG_S: Final = 1_800
 _STARTED_S: Final = time.monotonic()
 
@@ -54,11 +57,14 @@ def leader():
 class Reader:
     """Has a shell in the virtual environment of the project, and takes the commands from the page, in its order."""
 
-    def __init__(self):
+    def __init__(self, python=DEFAULT_PYTHON):
         self.remaining = list(COMMANDS)
-        on(DESK, "python3 -m venv --without-pip venv; pwd >.folder")
-        pip = "$(echo /usr/share/python-wheels/pip-*.whl)"
-        self.run(f"python {pip}/pip install {pip}")
+        on(DESK, "pwd >.folder")
+        self.use_python(python)
+
+    def use_python(self, python):
+        """Replace the virtual environment by an empty one with this interpreter."""
+        on(DESK, f"{python} -m venv --clear venv")
 
     def run(self, commands, **options):
         # Root can write the bytecode later, for the few modules that it imports.

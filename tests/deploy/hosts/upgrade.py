@@ -5,18 +5,29 @@ Release 3 also drops a column that the others read.
 """
 
 import json
+import os
 import subprocess
 from typing import Final
 
 from support.waiting import eventually_in_thread
 from tests.deploy.hosts.load import WAIT_S, Load
-from tests.deploy.hosts.machines import DESK, IDS, Reader, hosts, is_ready, leader, on, say
+from tests.deploy.hosts.machines import (
+    DEBIANS_PYTHON,
+    DEFAULT_PYTHON,
+    DESK,
+    IDS,
+    Reader,
+    hosts,
+    is_ready,
+    leader,
+    on,
+    say,
+)
 from tests.deploy.hosts.projects import REQUIREMENT, Django
 from tests.deploy.hosts.steps import FOR_TEST, wait_until_ready
 from tests.deploy.page import NEXT_PAGE
 from tests.machinery.pages import ROOT, block
 
-FORMER_COMMIT: Final = "bfd4c707b"
 FORMER_REQUIREMENT: Final = "./totora-0.18.0-py3-none-any.whl[cli,speed,django]\n"
 NOTE: Final = "    note = models.TextField(null=True)\n"
 JOB: Final = "sleep 3000"
@@ -40,7 +51,7 @@ post_save.connect(compute_price, Booking)
 def start_with_former_scripts(reader, project):
     paths = "src", "deploy", "tools", "pyproject.toml", "README.md", "LICENSE"
     archive = subprocess.run(
-        ["git", "archive", FORMER_COMMIT, *paths], cwd=ROOT, capture_output=True, check=True
+        ["git", "archive", os.environ["FORMER_COMMIT"], *paths], cwd=ROOT, capture_output=True, check=True
     )
     subprocess.run(
         [ROOT / "tools/hosts.sh", "on", str(DESK), "mkdir former; tar -xC former"],
@@ -102,13 +113,16 @@ def wait_for_programs(ids):
 
 
 def upload_new_releases(reader, project):
-    reader.type(
-        "cp -r ~/totora/deploy/. ~/cluster; rm ~/shop/totora-*; pip wheel --no-deps --wheel-dir ~/shop ~/totora"
-    )
-    reader.replace("~/shop/requirements.txt", FORMER_REQUIREMENT, project.with_extras(REQUIREMENT))
+    reader.type("cp -r ~/totora/deploy/. ~/cluster")
     reader.write("~/shop/.python-version", "3.11\n")
     assert "on Python 3.11." in reader.type("./upload.sh same ~/shop")
     on(1, "test ! -e /srv/pythons")
+
+    reader.use_python(DEFAULT_PYTHON)
+    reader.type("rm ~/shop/totora-*; pip wheel --no-deps --wheel-dir ~/shop ~/totora")
+    reader.replace("~/shop/requirements.txt", FORMER_REQUIREMENT, project.with_extras(REQUIREMENT))
+    reader.run("(cd ~/shop; pip install -r requirements.txt)")
+    assert "requires a different Python" in reader.type("./upload.sh 2 ~/shop", fails=True)
     reader.run("rm ~/shop/.python-version")
     assert "on Python 3.15." in reader.type("./upload.sh 2 ~/shop")
     assert on(2, "as-service -C /srv/releases/2 python -m django --version").startswith("6.")
@@ -211,7 +225,7 @@ def replace_host_and_add_learner(reader, load):
 def upgrade():
     say("upgrade: booting the hosts")
     hosts("up")
-    reader = Reader()
+    reader = Reader(DEBIANS_PYTHON)
     project = Django(reader)
     load = start_with_former_scripts(reader, project)
     upload_new_releases(reader, project)
