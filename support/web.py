@@ -9,7 +9,7 @@ __all__ = ["closing_http_errors"]
 
 @contextmanager
 def closing_http_errors() -> Generator[None]:
-    """Close an `HTTPError`, and raise it again. Since Python 3.14, one that stays open causes a warning."""
+    """Close an `HTTPError`, and raise it again. An error that stays open causes a warning."""
     try:
         yield
     except HTTPError as error:

@@ -34,6 +34,5 @@ def source_prefix(source: str, unused_folder: Path) -> list[str]:
     if not _has_package(source):
         return ["env", f"PYTHONPATH={Path(source).resolve()}"]
     with tarfile.open(_archive_of(source)) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Since Python 3.11.4.
         archive.extractall(unused_folder)
     return ["env", f"PYTHONPATH={unused_folder / 'src'}"]

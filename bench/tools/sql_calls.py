@@ -10,7 +10,7 @@
 
 The nodes are real, with threads, sockets and files, but share this process with the callers. Their clock advances by a
 fixed step for each operation, so the counts hardly depend on the machine or its load. Prints one JSON line for each job.
-To count another version, put its `src` on PYTHONPATH. This needs Python 3.12 or later.
+To count another version, put its `src` on PYTHONPATH.
 """
 
 import json

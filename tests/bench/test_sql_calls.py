@@ -9,10 +9,7 @@ import pytest
 from bench.harness.folders import ROOT
 from support.waiting import HANG_S
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(not hasattr(sys, "monitoring"), reason="the count needs Python 3.12"),
-]
+pytestmark = pytest.mark.slow
 
 CALLS = {"booking": 2_620, "checkout": 10_900, "command": 1_350, "query": 470}
 """The counts with Python 3.15. Lower a number when its count has fallen, so that the limit keeps its effect."""

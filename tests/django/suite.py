@@ -39,7 +39,6 @@ def source():
         )
         subprocess.run([sys.executable, "-m", *download.split(), "-r", "pins.txt"], cwd=FOLDER, check=True)
         with tarfile.open(f"{found}.tar.gz") as archive:
-            archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.4 has added it.
             archive.extractall(FOLDER / "unpacking")
         (FOLDER / "unpacking" / found.name).rename(found)
     return found

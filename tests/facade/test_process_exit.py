@@ -1,7 +1,6 @@
 """A process may end while the thread of a node or a client still runs."""
 
 import platform
-import sys
 
 import pytest
 
@@ -38,7 +37,6 @@ libc.__cxa_atexit(libc.sleep, 1, None)
 
 
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="it delays the exit with a function of glibc")
-@pytest.mark.skipif((3, 12) <= sys.version_info < (3, 12, 3), reason="no thread starts in an exit handler")
 def test_open_client_serves_exit_handlers_and_does_not_crash_the_exit(tmp_path):
     pytest.importorskip("uvloop")
     assert script(PROGRAM, str(tmp_path), is_new=True) == "late\n"

@@ -65,9 +65,8 @@ class ReturnInjector(Injector):
     def start(self, *, after=0):
         self._left += after
         self._former, self._task = sys.getprofile(), self._current_task()
-        self._hook = self._profile  # Python 3.11 may free it during its own call, and then use it.
         gc.disable()  # The finalizers of earlier calls would be counted.
-        sys.setprofile(self._hook)
+        sys.setprofile(self._profile)
 
     def stop(self):
         sys.setprofile(self._former)

@@ -9,7 +9,7 @@ import pytest
 
 import totora
 
-HEADERS = ["from __future__ import annotations", *([""] if sys.version_info >= (3, 14) else [])]
+HEADERS = ["from __future__ import annotations", ""]
 IMPORTS = """
 import asyncio
 from typing import TYPE_CHECKING, ClassVar

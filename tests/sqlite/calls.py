@@ -6,7 +6,7 @@ from cProfile import Profile
 
 def calls_of(function, *arguments):
     thresholds = gc.get_threshold()
-    gc.set_threshold(0)  # Python 3.11.2 can crash in a collection while it profiles a generator.
+    gc.set_threshold(0)  # The finalizers of other objects would be counted.
     try:
         with Profile() as profile:
             function(*arguments)

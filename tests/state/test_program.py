@@ -130,7 +130,7 @@ def test_fingerprint_follows_lazy_imports(is_used, tmp_path, monkeypatch):
 
     sentence = '"""\nlazy import store_app.prices\n"""'
     assert load("text", sentence, "20", 20, is_used=is_used) == load("text", sentence, "20", 7, is_used=False)
-    for number, (head, value) in enumerate(LAZY_IMPORTS if sys.version_info >= (3, 15) else ()):
+    for number, (head, value) in enumerate(LAZY_IMPORTS):
         unused, edited = (load(number, head, value, rate, is_used=False) for rate in (20, 7))
         assert load(number, head, value, 20, is_used=is_used) == unused != edited, head
 
@@ -147,7 +147,7 @@ class Shop:
 @pytest.mark.parametrize(
     ("head", "value"),
     [
-        *(LAZY_IMPORTS if sys.version_info >= (3, 15) else ()),
+        *LAZY_IMPORTS,
         ("from .prices import price", "price()"),
         ("from . import prices", "prices.price()"),
         ("import store_app.prices", "store_app.prices.price()"),
@@ -191,8 +191,7 @@ def test_use_of_a_lazy_import_changes_no_fingerprint(head, value, tmp_path, monk
     assert unused == load(20, is_used=True)
     assert unused[0] != edited[0]
     assert unused[1] != edited[1]
-    if value == "price()" or sys.version_info >= (3, 15):  # A method is not followed into an ordinary module.
-        assert unused[4] != edited[4]
+    assert unused[4] != edited[4]
 
 
 def test_lazy_module_is_not_loaded(tmp_path, monkeypatch):

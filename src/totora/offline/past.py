@@ -5,7 +5,6 @@ from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from types import MappingProxyType
 from typing import NamedTuple
 
 from ..errors import ConfigurationError, StorageError
@@ -41,8 +40,8 @@ class Past(NamedTuple):
     last_index: LogIndex
     batches: Callable[[LogIndex, LogIndex], Iterator[Batch]]
     fingerprint: bytes = b""
-    unread: Mapping[LogIndex, Callable[[], Iterator[UnreadPart]]] = MappingProxyType({})
-    times_ns: Mapping[LogIndex, int] = MappingProxyType({})
+    unread: Mapping[LogIndex, Callable[[], Iterator[UnreadPart]]] = frozendict()
+    times_ns: Mapping[LogIndex, int] = frozendict()
     cluster_id: bytes = b""
     made_ns: int = 0
     schemas: bytes = b""

@@ -18,7 +18,7 @@ from msgspec import Struct
 from ..errors import InvalidRequest
 from .depth import TOO_DEEP
 from .models import is_model
-from .type_info import FROZEN_DICT, SetField, fields_of, set_field
+from .type_info import SetField, fields_of, set_field
 
 CONSTANT: Final[frozenset[type]] = frozenset((str, int, float, bool, bytes, type(None)))
 _are_constant: Final = CONSTANT.issuperset
@@ -73,7 +73,7 @@ def _is_mutable(value: Any) -> bool:
         return any(map(_is_mutable, value))
     if issubclass(kind, (*_BASES, deque, bytearray, memoryview)):
         return True
-    if kind is FROZEN_DICT:
+    if kind is frozendict:
         return any(map(_is_mutable, value.items()))
     if is_frozen(kind):
         return any(_is_mutable(getattr(value, name, None)) for name in fields_of(kind))
@@ -99,7 +99,7 @@ def _copy(value: Any) -> Any:
         return duplicate
     if kind in (list, tuple, set, frozenset):
         return kind(value) if _are_constant(map(type, value)) else kind(map(_copy, value))
-    if kind is FROZEN_DICT:
+    if kind is frozendict:
         return kind(_copy(dict(value)))
     if kind is deque:
         return deque(map(_copy, value), value.maxlen)

@@ -130,7 +130,7 @@ class _Reader:
                 raise TypeError(model_problem(info.cls) or f"it contains {info.cls!r}")
             case _:
                 limits = _limits(info)
-        # Any type with a `key_type` counts as a dict, which includes the frozendict of later Python versions.
+        # Any type with a `key_type` counts as a dict, which includes `frozendict`.
         if collection := "dict" if hasattr(info, "key_type") else _COLLECTIONS.get(type(info)):
             return Compound(collection, tuple(map(self.read, children(info))), limits)
         name = _SIMPLE.get(type(info))

@@ -62,7 +62,7 @@ def test_ready_made_objects_show_their_names() -> None:
 
 def test_help_shows_signatures_and_docstrings() -> None:
     text = pydoc.render_doc(Shop, renderer=pydoc.plaintext)  # type: ignore[attr-defined]
-    # Python 3.14 shows the annotations without quotes.
+    # Annotations that are text have quotes.
     assert "add(self, sku: str, count: int = 1) -> int\n |      Add to the stock." in text.replace("'", "")
     assert inspect.getdoc(Shop().add) == "Add to the stock."
     with pytest.raises(TypeError, match="'Method' object is not callable"):

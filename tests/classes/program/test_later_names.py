@@ -5,7 +5,6 @@ from types import ModuleType
 
 from tests.classes.holders import restart
 
-HEADER = "" if sys.version_info >= (3, 14) else "from __future__ import annotations"
 SOURCE = """
 import inspect
 from dataclasses import dataclass
@@ -46,7 +45,7 @@ class Price:
 def test_annotations_name_later_classes(monkeypatch):
     program = ModuleType("later_names")
     monkeypatch.setitem(sys.modules, program.__name__, program)
-    exec(HEADER + SOURCE, vars(program))  # noqa: S102 - the source above
+    exec(SOURCE, vars(program))  # noqa: S102 - the source above
     shop, item = program.Shop(), program.Item(program.Price(5))
     shop.add.direct(item)
     restored, losses = restart(shop)

@@ -1,6 +1,5 @@
 """No part of a job, an event, a timer's call, a row or a result vanishes silently."""
 
-import builtins
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 
@@ -22,7 +21,6 @@ from totora import (
 )
 from totora.objects import Queue
 
-FROZEN_DICT = getattr(builtins, "frozendict", dict)
 ZONED = datetime(2027, 1, 1, tzinfo=timezone(timedelta(hours=2)))
 
 
@@ -46,12 +44,12 @@ LOSSES = {
     "constant": (Payment, Payment(900), in_yen(), "currency is no field"),
     "key": (Labels, {"name": "a"}, {"name": "a", "colour": "red"}, "colour|another value"),
     "constant in a frozendict": (
-        FROZEN_DICT[str, Payment],
-        FROZEN_DICT(a=Payment(900)),
-        FROZEN_DICT(a=in_yen()),
+        frozendict[str, Payment],
+        frozendict(a=Payment(900)),
+        frozendict(a=in_yen()),
         "currency is no field",
     ),
-    "zone in a frozendict": (FROZEN_DICT[str, datetime], FROZEN_DICT(), FROZEN_DICT(a=ZONED), "in UTC"),
+    "zone in a frozendict": (frozendict[str, datetime], frozendict(), frozendict(a=ZONED), "in UTC"),
 }
 
 

@@ -2,11 +2,12 @@
 
 import dataclasses
 import enum
-import sys
 from collections.abc import Mapping
-from datetime import UTC, date, datetime, timedelta, timezone  # noqa: F401 - `NEW_FORMS` uses them.
+from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
-from typing import Any, Literal, NamedTuple, TypedDict
+from string.templatelib import Template
+from typing import Any, Literal, NamedTuple, ReadOnly, TypedDict
+from uuid import UUID, uuid7
 
 import msgspec
 import pydantic
@@ -238,36 +239,45 @@ VALUES = {
 REFUSED = {}
 """The annotations that are refused where they are declared, each with a part of the error."""
 
-NEW_FORMS = {
-    (3, 12): """
+_FIRST_ROWS = set(VALUES)
+
+# The forms that Python 3.12 has added.
 type Orders = list[Order]
 type Many[T] = list[T]
 type Json = dict[str, Json] | list[Json] | str | int | float | bool | None
 type Document = dict[str, Content]
 type Content = Document | list[Content] | str
 
+
 @dataclasses.dataclass
 class Box[T]:
     item: T
 
+
 type Branches = list[Tree]
+
 
 @dataclasses.dataclass
 class Tree:
     branches: Branches
 
+
 type Nested[T] = list[Nested[T]] | T
 type Dates = list[Dates] | date
+
 
 @dataclasses.dataclass
 class Payload:
     data: Json
 
+
 class Webhook(pydantic.BaseModel):
     data: Json
 
+
 class Row[*Ts](msgspec.Struct):
     items: tuple[*Ts]
+
 
 REFUSED |= {
     "recursive generic alias": (Nested[int], "write `Any` in place of Nested"),
@@ -281,29 +291,44 @@ VALUES |= {
     "generic alias": (Many[Many[Order]], [*kept([[Order([1])]]), WRONG._replace(value=[WRONG.value])]),
     "generic class": (Box[Orders], [*kept(Box([Order([1])])), WRONG._replace(value=Box(WRONG.value))]),
     "alias through a class": (Branches, [*kept([Tree([Tree([])])]), Case([Reset()], refusal="branches")]),
-    "JSON": (Json, [*kept(None, 1, 1.0, True, "", {"a": [1, None, {"b": [0.5]}]}), Case({1: 1}, refusal="Expected `str`")]),
+    "JSON": (
+        Json,
+        [
+            *kept(None, 1, 1.0, True, "", {"a": [1, None, {"b": [0.5]}]}),
+            Case({1: 1}, refusal="Expected `str`"),
+        ],
+    ),
     "JSON in a model": (Webhook, kept(Webhook(data={"a": [1, {"b": None}]}))),
-    "JSON with two aliases": (list[Document], [*kept([{"a": ["b", {"c": "d"}]}]), Case(["a"], refusal="Expected `object`")]),
+    "JSON with two aliases": (
+        list[Document],
+        [*kept([{"a": ["b", {"c": "d"}]}]), Case(["a"], refusal="Expected `object`")],
+    ),
 }
-""",
-    (3, 13): """
-from typing import ReadOnly
 
+
+# The forms that Python 3.13 has added.
 class Fixed(TypedDict):
     order: ReadOnly[Order]
+
 
 @dataclasses.dataclass
 class Crate[T = Order]:
     item: T
 
+
 type Crates[T = Order] = list[T]
+
 
 @dataclasses.dataclass
 class Count[T = int]:
     item: T
 
+
 VALUES |= {
-    "default of a type parameter": (Crate[Order], [*kept(Crate(Order([1]))), converted(Crate(Refund([], "")), Order, Refund)]),
+    "default of a type parameter": (
+        Crate[Order],
+        [*kept(Crate(Order([1]))), converted(Crate(Refund([], "")), Order, Refund)],
+    ),
     "plain default of a type parameter": (Count, kept(Count(1))),
 }
 REFUSED |= {
@@ -311,35 +336,44 @@ REFUSED |= {
     "ignored default of a class": (list[Crate], "as in Crate[...]"),
     "ignored default of an alias": (Crates, "as in Crates[...]"),
 }
-""",
-    (3, 14): """
-from string.templatelib import Template
-from uuid import UUID, uuid7
 
+
+# The forms that Python 3.14 has added.
 @dataclasses.dataclass
 class Early:
     later: Later | None
+
 
 @dataclasses.dataclass
 class Later:
     id: UUID
 
+
 REFUSED |= {"template string": (Template, "Template")}
 VALUES |= {"deferred annotation": (Early, kept(Early(Later(uuid7())), Early(None)))}
-""",
-    (3, 15): """
+
+
+# The forms that Python 3.15 has added.
 class Labels(TypedDict, extra_items=str):
     name: str
 
+
 class Closed(TypedDict, closed=True):
     name: str
+
 
 MISSING = sentinel("MISSING")
 REFUSED |= {"sentinel": (int | MISSING, "MISSING")}
 ZONED = datetime(2027, 1, 1, tzinfo=timezone(timedelta(hours=2)))
 VALUES |= {
-    "extra_items": (Labels, [*kept({"name": "a"}), Case({"name": "a", "colour": "red"}, refusal="extra_items")]),
-    "closed": (Closed, [*kept({"name": "a"}), Case({"name": "a", "colour": "red"}, refusal="no field 'colour'")]),
+    "extra_items": (
+        Labels,
+        [*kept({"name": "a"}), Case({"name": "a", "colour": "red"}, refusal="extra_items")],
+    ),
+    "closed": (
+        Closed,
+        [*kept({"name": "a"}), Case({"name": "a", "colour": "red"}, refusal="no field 'colour'")],
+    ),
     "frozendict": (
         frozendict[str, Order | Level | datetime],
         [
@@ -358,16 +392,8 @@ VALUES |= {
         ],
     ),
 }
-""",
-}
-"""The source of further rows for `VALUES` and `REFUSED`, by the version of Python that has added their forms."""
-
-_FIRST_ROWS = set(VALUES)
-for version, source in NEW_FORMS.items():
-    if sys.version_info >= version:
-        exec(source)  # noqa: S102 - Older versions of Python cannot compile this source.
 NEW_ROWS = VALUES.keys() - _FIRST_ROWS - {"frozendict"}
-"""The rows of `NEW_FORMS`, apart from the only one that must also be copied between threads."""
+"""The rows with the newer forms, apart from the only one that must also be copied between threads."""
 
 
 def change(value):

@@ -268,12 +268,8 @@ def after_main_thread():
     shop = new_shop()
 
     def call():
-        try:
-            shop.visits.add.wait()
-            shop.service.close()
-        except import_module("totora").ConfigurationError as error:
-            if not ((3, 12) <= sys.version_info < (3, 12, 3) and "3.12.3" in str(error)):
-                raise
+        shop.visits.add.wait()
+        shop.service.close()
 
     threading.Thread(target=lambda: (threading.main_thread().join(), call())).start()
     atexit.register(call)

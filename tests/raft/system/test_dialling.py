@@ -149,9 +149,7 @@ def test_invalid_host_name_is_an_error(names: Names) -> None:
     asyncio.run(scenario())
 
 
-FACTORIES: Final[list[Any]] = [None]
-if eager := getattr(asyncio, "eager_task_factory", None):  # This exists from Python 3.12 on.
-    FACTORIES.append(eager)
+FACTORIES: Final = [None, asyncio.eager_task_factory]
 
 
 @pytest.mark.slow

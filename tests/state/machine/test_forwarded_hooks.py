@@ -48,7 +48,6 @@ def forwarding(names, name):
 
 
 def refusal(name):
-    """Python 3.11 still finds such a method when it checks a protocol."""
     return pytest.raises(ConfigurationError, match=rf"ignore Wrapper\.{name}, .*__getattr__")
 
 

@@ -1,4 +1,4 @@
-"""`eager`: runs a coroutine up to its first suspension, like the eager tasks of Python 3.12."""
+"""`eager`: runs a coroutine up to its first suspension, like an eager task of asyncio."""
 
 from collections.abc import Coroutine
 from types import CoroutineType

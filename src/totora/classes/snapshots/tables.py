@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from itertools import chain, compress, islice, pairwise
+from itertools import batched, chain, compress, pairwise
 from operator import is_not
 from typing import Any, Final, cast
 from zlib import crc32
@@ -165,6 +165,5 @@ class _Changed:
 
 def _in_order(table: Rows, order: Iterable[Any]) -> Iterator[Span]:
     """Yield the rows of these keys."""
-    rest = iter(order)
-    while keys := list(islice(rest, CHUNK_MAX)):
+    for keys in map(list, batched(order, CHUNK_MAX, strict=False)):
         yield keys, cast("list[bytes]", list(map(table.get, keys)))

@@ -3,7 +3,7 @@
 import struct
 from collections import defaultdict
 from collections.abc import Generator, Iterable, Iterator
-from itertools import chain, islice
+from itertools import batched, chain
 from typing import Any, Final
 
 import msgspec
@@ -36,9 +36,8 @@ def large_part(owner: str, name: str, pieces: Iterable[bytes | memoryview]) -> G
 def dict_pieces(value: dict[Any, Any]) -> Iterator[bytes | memoryview]:
     """Yield the encoding of a ready-made object's dictionary, a few items at a time."""
     yield shortest_head(len(value), is_list=False)
-    items = iter(value.items())
-    while piece := dict(islice(items, PIECE_ITEMS)):
-        yield memoryview(msgspec.msgpack.encode(piece))[1:]
+    for items in batched(value.items(), PIECE_ITEMS, strict=False):
+        yield memoryview(msgspec.msgpack.encode(dict(items)))[1:]
 
 
 def model_pieces(value: Any) -> Iterator[bytes]:

@@ -55,7 +55,7 @@ OF_A_REPLAY: Final = ("trace", "history")
     "--jobs",
     type=click.IntRange(1, 1_024),
     metavar="N",
-    default=lambda: os.cpu_count() or 1,
+    default=lambda: os.process_cpu_count() or 1,
     show_default="one per processor",
     help="Number of processes.",
 )

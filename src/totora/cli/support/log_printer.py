@@ -73,7 +73,7 @@ class LogPrinter(logging.Handler):
         if not self._replaced:
             self._lines.put((sys.stderr, self.format(record)))
         for handler in self._replaced:
-            # Since Python 3.12, a filter may return another record.
+            # A filter may return another record.
             passed: Any = record.levelno >= handler.level and handler.filter(record)
             if passed:
                 shown = passed if isinstance(passed, logging.LogRecord) else record

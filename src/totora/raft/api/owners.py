@@ -35,7 +35,7 @@ class Owner:
         A task that returns normally may have passed the lease on as its result. So it counts as ended only when the
         thread or task on whose behalf it ran has ended.
 
-        caller: the owner that made the call which this task ran, as with `asyncio.wait_for` in Python 3.11.
+        caller: the owner that made the call which this task ran, as with `asyncio.create_task(lock.acquire())`.
         """
         if self._has_failed or self._thread_has_ended():
             return True

@@ -18,12 +18,6 @@ The timers of an event loop stand still during sleep. With this check, they are 
 
 SLEEP_MIN_NS: Final = 100_000_000
 
-HAS_EARLY_TIMERS: Final = time.get_clock_info("monotonic").resolution > 1e-3
-"""Whether asyncio may run timers noticeably early, because the monotonic clock is coarse.
-
-asyncio runs a timer as soon as it is due within the resolution of this clock, which is 16 ms on Windows.
-"""
-
 
 def _time_source() -> Callable[[], int]:
     """Return a monotonic clock that runs while the host sleeps, which `time.monotonic` does not on Linux and macOS."""
@@ -43,10 +37,6 @@ def _awake_source() -> Callable[[], int]:
         return partial(time.clock_gettime_ns, time.CLOCK_MONOTONIC)
     elif sys.platform == "darwin":
         return partial(time.clock_gettime_ns, time.CLOCK_UPTIME_RAW)
-    elif sys.platform == "win32":
-        # Before Python 3.13, `time.monotonic_ns` advances in steps of 16 ms on Windows. `perf_counter_ns` is precise,
-        # and is also the same in all processes.
-        return partial(time.perf_counter_ns)
     else:
         return partial(time.monotonic_ns)
 
@@ -80,13 +70,12 @@ class LoopClock:
         self._distant: dict[_Timer, int] = {}
         """The times of the timers that may be due after the next check of whether the host has slept."""
         self._is_checking = False
-        self._new_timer: Final = _CheckedTimer if HAS_EARLY_TIMERS else _Timer
 
     def wall_ns(self) -> int:
         return time.time_ns()
 
     def call_at(self, when_ns: int, callback: Callable[[], None]) -> Timer:
-        timer = self._new_timer(self._loop, callback, self._distant, self._context.copy())
+        timer = _Timer(self._loop, callback, self._distant, self._context.copy())
         delay_ns = when_ns - self.now_ns()
         timer.start(delay_ns)
         if delay_ns > SLEEP_CHECK_NS:
@@ -142,19 +131,3 @@ class _Timer:
     def cancel(self) -> None:
         self._distant.pop(self, None)
         self.handle.cancel()
-
-
-class _CheckedTimer(_Timer):
-    """A timer that starts again if the event loop runs it early."""
-
-    __slots__ = ("_due_ns",)
-
-    def start(self, delay_ns: int) -> None:
-        self._due_ns = awake_ns() + delay_ns
-        super().start(delay_ns)
-
-    def _due(self) -> None:
-        if (left_ns := self._due_ns - awake_ns()) > 0:
-            super().start(left_ns)
-        else:
-            super()._due()

@@ -14,6 +14,8 @@ from contextlib import closing
 from importlib import import_module
 from typing import Any, Final, Protocol
 
+lazy import gevent.event
+
 from .uwsgi import guard_uwsgi_master
 
 SIGNAL_CHECK_S: Final = 0.5
@@ -101,8 +103,8 @@ class _ThreadSignal:
 
 class _GreenletSignal:
     def __init__(self) -> None:
-        self._loop: Final = import_module("gevent").get_hub().loop
-        self._event: Final = import_module("gevent.event").Event()
+        self._loop: Final = gevent.get_hub().loop
+        self._event: Final = gevent.event.Event()
 
     def set(self) -> None:
         self._loop.run_callback_threadsafe(self._event.set)
@@ -175,7 +177,6 @@ def start_thread(run: Callable[[], None], name: str) -> Callable[[], object]:
         thread = new_thread(run, name)
         thread.start()
         return thread.join
-    gevent = import_module("gevent")
     running = new_lock()
     running.acquire()
 

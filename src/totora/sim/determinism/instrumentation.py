@@ -71,7 +71,7 @@ def _used_by(value: object) -> Iterable[object]:
             return (*value.__bases__, *vars(value).values()) if _is_user_code(value) else ()
         case FunctionType():
             return _used_by_function(value)
-        case dict() | MappingProxyType():
+        case dict() | frozendict() | MappingProxyType():
             return list(islice(value.values(), TABLE_MAX))
         case ModuleType():
             return ()

@@ -76,7 +76,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
     A time limit would not work, because no simulated time passes during SQL.
     """
 
-    # BaseEventLoop stores ready callbacks in `_ready` and runs them in `_run_once`, in Python 3.11 to 3.15.
+    # BaseEventLoop stores ready callbacks in `_ready` and runs them in `_run_once`.
     _ready: Any
     _stopping: bool
 

@@ -3,16 +3,15 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 from pkgutil import resolve_name
-from typing import Any, Final
+from typing import Any
 
 from ...config import Settings
 from ..machine.signature import Signature
 lazy from ...raft.node.directory.restoring import Restore
 lazy from ..apply.local_machine import LocalMachine
+lazy from .in_memory import SIDE as IN_MEMORY
 lazy from .machine_parts import MachineParts, Site
-
-_IN_MEMORY: Final = "totora.state.node.in_memory:SIDE"
-_ON_DISK: Final = "totora.state.node.on_disk:SIDE"
+lazy from .on_disk import SIDE as ON_DISK
 
 
 @dataclass(frozen=True)
@@ -34,9 +33,9 @@ class NodeSide[LocalT: LocalMachine]:
 
 def node_side(signature: Signature) -> NodeSide[Any]:
     """Load the `NodeSide` for a state machine. A client never needs it, nor does a node with a plain log."""
-    if signature.plugin is not None:
-        name = signature.plugin.node
-    else:
-        name = signature.methods_side or (_ON_DISK if signature.is_stored else _IN_MEMORY)
-    side: NodeSide[Any] = resolve_name(name)
+    # Higher layers name their side by its path, because this layer may not import them.
+    path = signature.methods_side if signature.plugin is None else signature.plugin.node
+    if path is None:
+        return ON_DISK if signature.is_stored else IN_MEMORY
+    side: NodeSide[Any] = resolve_name(path)
     return side

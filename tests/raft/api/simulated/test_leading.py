@@ -349,7 +349,7 @@ def test_body_that_causes_the_loss_and_ends_at_once_leaves_no_cancellation_behin
 
 
 async def ignore_one_cancellation():
-    """`asyncio.wait_for` of Python 3.11 does this if its result arrives together with the cancellation."""
+    """For example, the body may call code that catches `CancelledError`."""
     with suppress(asyncio.CancelledError):
         await forever()
 

@@ -50,7 +50,7 @@ _CONSTANTS: Final = (NoneType, int, float, str, bytes, Enum, Decimal, Fraction, 
 _TIMES: Final = (date, time, timedelta, tzinfo)
 _MEMBERS: Final = (Method, Call, property, classmethod, staticmethod, MemberDescriptorType)
 _COLLECTIONS: Final = (list, tuple, set, frozenset)
-_MAPPINGS: Final = (dict, MappingProxyType)
+_MAPPINGS: Final = (dict, frozendict, MappingProxyType)
 _HOOKS: Final = frozenset(("prepare", "forget", "__post_init__", "__attrs_attrs__", "__setattr__"))
 """The names of the members through which a class runs code of the user during a restore."""
 

@@ -105,7 +105,7 @@ _MEMBERS_OF_MODELS: Final = (
 _NEVER_CALLED: Final = ("__signature__", "__annotate__", "__annotate_func__", "__doc__")
 """The special members that the proof skips, because only tools that inspect a class use them.
 
-Since Python 3.15, the `__doc__` of a dataclass may be a descriptor.
+The `__doc__` of a dataclass may be a descriptor.
 """
 
 _WRAPPERS: Final = (property, classmethod, staticmethod, enum.property)

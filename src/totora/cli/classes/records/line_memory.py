@@ -2,7 +2,7 @@
 
 import mmap
 import re
-from itertools import islice
+from itertools import batched
 from typing import Final
 
 LINE_MEMORY_MIB: Final = 512
@@ -41,7 +41,7 @@ def excess_mib(line: str, limit_mib: int) -> int:
     if need_bytes + _objects_bytes(line) <= limit_mib << 20:
         return 0
     parts = (each[1] for each in _BEFORE_STRING.finditer(line))
-    while some := list(islice(parts, 1_000)):
+    for some in batched(parts, 1_000, strict=False):
         need_bytes += _objects_bytes("".join(some))
     return (need_bytes >> 20) + 1 if need_bytes > limit_mib << 20 else 0
 

@@ -9,10 +9,10 @@ from base64 import b64decode, b64encode
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from functools import partial
-from importlib import import_module
 from importlib.util import find_spec
-from types import ModuleType
 from typing import Final
+
+lazy import bcrypt
 
 from ....errors import ConfigurationError
 from ...wire.status import Code, EtcdError
@@ -97,7 +97,9 @@ class Passwords:
     def _new_hash(self, password: bytes) -> str:
         if self._bcrypt_cost is None:
             return _scrypt(password, secrets.token_bytes(16))[0]
-        return _bcrypt(password, _package().gensalt(self._bcrypt_cost, b"2a")).decode()
+        with _needing_bcrypt():
+            salt = bcrypt.gensalt(self._bcrypt_cost, b"2a")
+        return _bcrypt(password, salt).decode()
 
     def _key(self, password: bytes, stored: str | None) -> bytes | None:
         if stored and stored.startswith("scrypt."):
@@ -126,17 +128,18 @@ def is_bcrypt(stored: str) -> bool:
     return _BCRYPT.fullmatch(stored) is not None
 
 
-def _package() -> ModuleType:
-    """Import bcrypt, or raise EtcdError. Only stores that share passwords with etcd need it."""
+@contextmanager
+def _needing_bcrypt() -> Generator[None]:
+    """Raise EtcdError if bcrypt is not installed. Only stores that share passwords with etcd need that package."""
     try:
-        return import_module("bcrypt")
+        yield
     except ImportError:
         raise EtcdError(Code.FAILED_PRECONDITION, _NO_BCRYPT) from None
 
 
 def _bcrypt(password: bytes, salt: bytes) -> bytes:
-    hashed: bytes = _package().hashpw(password[:BCRYPT_BYTES_MAX], salt)
-    return hashed
+    with _needing_bcrypt():
+        return bcrypt.hashpw(password[:BCRYPT_BYTES_MAX], salt)
 
 
 def _scrypt(password: bytes, salt: bytes) -> tuple[str, bytes]:
