@@ -1,8 +1,10 @@
 #!/bin/sh
 # Run tests with the newest version of each dependency, so that a new SQLAlchemy or click fails here before it fails for users.
-# Arguments go to pytest, in place of the usual tests. PYTHON=... names the interpreter, which limits how new Django can be.
+# Arguments go to pytest, in place of the usual tests. PYTHON=... names the interpreter.
 set -eu
 cd "$(dirname "$0")/.."
+
+python=$(tools/find_python.sh)
 
 # Each run begins with an empty environment, because pip would keep the versions that it has.
 venv=$(mktemp -d)
@@ -10,7 +12,7 @@ trap 'rm -rf "$venv"' EXIT
 trap 'exit 1' HUP INT TERM
 export PIP_DISABLE_PIP_VERSION_CHECK=1
 
-"${PYTHON:-python3}" -m venv "$venv"
+"$python" -m venv "$venv"
 printf '%-9s %s\n' newest "$("$venv/bin/python" --version), packages of requirements/dev.in without their pins"
 # With the extras, the upper bounds of pyproject.toml apply, as they do for users.
 "$venv/bin/pip" install --quiet --requirement requirements/dev.in --editable '.[certs,cli,django,etcd,speed,sqlalchemy]'

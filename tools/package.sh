@@ -21,6 +21,7 @@ if [ -n "$tag" ]; then
         fail "CHANGELOG.md has no line \"Released on ...\" for $version"
 fi
 
+python=$(tools/find_python.sh)
 outside=$(mktemp -d)
 trap 'rm -rf "$outside"' EXIT
 trap 'exit 1' HUP INT TERM
@@ -28,7 +29,7 @@ unset PYTHONPATH # It could lead to the source instead of the wheel.
 export PIP_DISABLE_PIP_VERSION_CHECK=1
 
 printf '%-9s %s\n' package "dist, version $version"
-"${PYTHON:-python3}" -m venv "$outside/builder"
+"$python" -m venv "$outside/builder"
 "$outside/builder/bin/pip" install --quiet --no-deps --require-hashes --only-binary :all: --requirement requirements/demo.txt
 rm -rf dist # The workflow publishes all that is there.
 "$outside/builder/bin/hatchling" build --target sdist
@@ -37,7 +38,7 @@ rm -rf dist # The workflow publishes all that is there.
 
 printf '%-9s %s\n' package 'the demo, from the wheel'
 cd "$outside"
-"${PYTHON:-python3}" -m venv user
+"$python" -m venv user
 # As constraints, the pins install nothing by themselves. So a dependency that the wheel does not declare is missing.
 sed -n 's/^\([a-z].*\) \\$/\1/p' "$clone/requirements/demo.txt" >constraints.txt
 user/bin/pip install --quiet --constraint constraints.txt "$clone/dist/totora-$version-py3-none-any.whl[cli,speed]"

@@ -8,7 +8,7 @@ root=$(cd "$(dirname "$0")/.." && pwd)
 home=$root/build/windows
 python=$home/python
 packages=$python/Lib/site-packages
-version=3.11
+version=3.15
 
 export WINEPREFIX="$home/wine" WINEDEBUG=-all
 # Without these, Wine offers to download .NET and a browser, and adds entries to the menu of the desktop.
@@ -45,7 +45,7 @@ install_python() {
         fail 'micromamba is missing. It installs Python for Windows from conda-forge: put it on PATH, and try again'
     say "install Python $version for Windows"
     micromamba create --yes --quiet --prefix "$python" --platform win-64 --override-channels --channel conda-forge \
-        "python=$version" >/dev/null
+        "python=$version" >/dev/null || fail "micromamba cannot install Python $version for Windows"
 }
 
 pip_install() {
@@ -65,7 +65,10 @@ install_packages() {
 [ "$(uname -sm)" = 'Linux x86_64' ] || fail 'this needs Linux on x86-64, because Wine does not emulate a processor'
 mkdir -p "$TMPDIR"
 command -v wine >/dev/null || install_wine
-[ -f "$python/python.exe" ] || install_python
+if [ ! -f "$python/python${version/./}.dll" ]; then
+    rm -rf "$python" "$home/installed"
+    install_python
+fi
 if ! cat requirements/test.txt pyproject.toml | cmp -s - "$home/installed"; then
     install_packages
     cat requirements/test.txt pyproject.toml >"$home/installed"

@@ -79,7 +79,17 @@ class Project:
     def started(self, *words, faults=""):
         (self.folder / "build/ran").write_text("")
         no_setup = [
-            f"{name}=" for name in ["READY", "COMPILED", "CLIENTS", "SQLITES", "DJANGO", "S3", "SURROUNDINGS"]
+            f"{name}="
+            for name in [
+                "READY",
+                "COMPILED",
+                "CLIENTS",
+                "RELEASED",
+                "SQLITES",
+                "DJANGO",
+                "S3",
+                "SURROUNDINGS",
+            ]
         ]
         # The variables of the make that runs this test must not reach the inner one.
         env = {
