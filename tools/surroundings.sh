@@ -1,26 +1,28 @@
 #!/bin/sh
 # Puts the programs that tests/surroundings needs into build/surroundings. It needs no root, and changes nothing else.
-#   agents    an environment with the tracing agents, from requirements/agents.txt
-#   bundler   the same packages for PyInstaller, with Debian's Python: it needs a shared library, which conda's lacks
-#   uwsgi     Debian's uWSGI, with its plug-in for Python
-#   arm64     Debian's Python for arm64, and an emulator
+#   agents    an environment with the tracing agents and uWSGI, from requirements/agents.txt
+#   bundler   the same packages for PyInstaller, with Python from Debian 14: it needs a shared library, which conda's lacks
+#   arm64     Python for arm64 from conda-forge, which needs micromamba, with Debian's C library and an emulator
 # A part that cannot be installed is left out with a note. Its tests then report what they lack.
 set -eu
 
 top=$PWD/build/surroundings
+version=3.15
 pip=".venv/bin/python -m pip --disable-pip-version-check"
 pinned='--quiet --no-deps --require-hashes --only-binary :all:'
 
 # unpack ARCHITECTURE PACKAGE...: unpacks packages and their dependencies into $folder, with private lists of apt.
+# If $suite is set, they come from that release of Debian.
 unpack() {
     architecture=$1
     shift
     mkdir -p "$folder/apt/lists/partial" "$folder/apt/archives/partial"
-    # Programs for this processor use the libraries that the machine already has.
+    # Programs for this processor and this release use the libraries that the machine already has.
     installed=/dev/null
-    [ "$architecture" != "$(dpkg --print-architecture)" ] || installed=/var/lib/dpkg/status
+    [ "$architecture" != "$(dpkg --print-architecture)" ] || [ -n "${suite-}" ] || installed=/var/lib/dpkg/status
     # These hooks would work on the machine's own caches.
-    printf '#clear APT::Update::%s;\n' Pre-Invoke Post-Invoke Post-Invoke-Success >"$folder/apt/no-hooks"
+    printf '#clear APT::Update::%s;\n' Pre-Invoke Post-Invoke Post-Invoke-Success >"$folder/apt/settings"
+    [ -z "${suite-}" ] || choose_suite
     private_apt update
     private_apt install --yes --download-only --reinstall --no-install-recommends "$@"
     for package in "$folder"/apt/archives/*.deb; do
@@ -29,51 +31,55 @@ unpack() {
     rm -r "$folder/apt"
 }
 
-private_apt() {
-    apt-get -qq -c "$folder/apt/no-hooks" \
-        -o "Dir::State=$folder/apt" -o "Dir::Cache=$folder/apt" -o "Dir::State::status=$installed" \
-        -o "APT::Architecture=$architecture" -o "APT::Architectures=$architecture" -o Debug::NoLocking=1 "$@" >/dev/null
+# Lets the private apt take packages from $suite, at the mirror of this machine's own release.
+choose_suite() {
+    own_suite=$(. /etc/os-release && echo "$VERSION_CODENAME")
+    mirror=$(apt-get indextargets --no-release-info --format '$(RELEASE) $(REPO_URI)' | sed -n "s/^$own_suite //p" | sed -n 1p)
+    echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror $suite main" >"$folder/apt/sources.list"
+    printf 'Dir::Etc::SourceList "%s";\nDir::Etc::SourceParts "-";\n' "$folder/apt/sources.list" >>"$folder/apt/settings"
 }
 
-# install_msgspec PROCESSOR: installs the pinned version for Debian's Python, which may differ from that of .venv.
-install_msgspec() {
-    awk '/^[^ ]/ { wanted = /^msgspec==/ } wanted' requirements/agents.txt >"$folder/msgspec.txt"
-    $pip install $pinned --requirement "$folder/msgspec.txt" --target "$folder/packages" \
-        --platform "manylinux2014_$1" --platform "manylinux_2_28_$1" \
-        --python-version "$(/usr/bin/python3 -c 'import platform; print(platform.python_version())')"
+private_apt() {
+    apt-get -qq -c "$folder/apt/settings" \
+        -o "Dir::State=$folder/apt" -o "Dir::Cache=$folder/apt" -o "Dir::State::status=$installed" \
+        -o "APT::Architecture=$architecture" -o "APT::Architectures=$architecture" -o Debug::NoLocking=1 "$@" >/dev/null
 }
 
 folder=$top/${1-}
 case ${1-} in
 '')
     printf '%-9s %s\n' setup 'build/surroundings: tracing agents, PyInstaller, uWSGI and Python for arm64'
-    for part in agents bundler uwsgi arm64; do
+    for part in agents bundler arm64; do
         rm -rf "${top:?}/$part"
         "$0" "$part" || echo "note: cannot install build/surroundings/$part, so its tests are left out" >&2
     done
     exit
     ;;
-agents | bundler)
-    python=.venv/bin/python
-    [ "$1" = agents ] || python=/usr/bin/python3
-    "$python" -m venv --without-pip "$folder"
+agents)
+    .venv/bin/python -m venv --without-pip "$folder"
     $pip --python "$folder/bin/python" install $pinned --no-compile --requirement requirements/agents.txt
     ;;
-uwsgi)
-    unpack "$(dpkg --print-architecture)" uwsgi-core uwsgi-plugin-python3
-    install_msgspec "$(uname -m)"
+bundler)
+    # This Python needs the C library of its own release, so the test puts the whole folder usr in place of /usr.
+    suite=forky
+    unpack "$(dpkg --print-architecture)" "python$version" "libpython$version" bash binutils libc-bin
+    $pip install $pinned --no-compile --requirement requirements/agents.txt --target "$folder/packages"
     ;;
 arm64)
-    unpack arm64 python3
-    install_msgspec aarch64
+    micromamba create --yes --quiet --prefix "$folder/python" --platform linux-aarch64 --override-channels \
+        --channel conda-forge --no-pyc "python=$version" >/dev/null
+    unpack arm64 libc6
+    awk '/^[^ ]/ { wanted = /^msgspec==/ } wanted' requirements/agents.txt >"$folder/msgspec.txt"
+    $pip install $pinned --requirement "$folder/msgspec.txt" --target "$folder/packages" --python-version "$version" \
+        --platform manylinux2014_aarch64 --platform manylinux_2_28_aarch64
     # Compiling the standard library in the emulator would take minutes.
-    /usr/bin/python3 -m compileall -q "$folder"/usr/lib/python3.*/
+    .venv/bin/python -m compileall -q -x 'site-packages|/test/|idlelib' "$folder/python/lib/python$version"
     # Newer packages have the dynamic loader only in usr/lib.
     [ -e "$folder/lib" ] || ln -s usr/lib "$folder/lib"
     (folder=$folder/emulator && unpack "$(dpkg --print-architecture)" qemu-user)
     ;;
 *)
-    sed -n '2,6s/^# //p' "$0" >&2
+    sed -n '2,5s/^# //p' "$0" >&2
     exit 2
     ;;
 esac

@@ -16,14 +16,14 @@ SOURCES = f"{Path(totora.__file__).parents[1]}:{ROOT}"
 """The value of PYTHONPATH with which any Python finds totora and the tests."""
 
 AGENTS = f"{TOOLS}/agents/bin"
-PYINSTALLER = f"{TOOLS}/bundler/bin/pyinstaller"
-UWSGI = (
-    *("env", "LD_LIBRARY_PATH=" + ":".join(map(str, TOOLS.glob("uwsgi/**/lib/*-linux-gnu")))),
-    # uWSGI would take its standard library from the first Python in PATH.
-    *("PATH=/usr/bin:/bin", f"{TOOLS}/uwsgi/usr/bin/uwsgi-core"),
-    *(f"--plugin={each}" for each in TOOLS.glob("uwsgi/usr/lib/uwsgi/plugins/python3??_plugin.so")),
-    f"--pythonpath={TOOLS}/uwsgi/packages",
+UWSGI = (f"{AGENTS}/pyuwsgi",)
+IN_BUNDLERS_DEBIAN = (
+    *("unshare", "--map-root-user", "--mount", "sh", "-c", 'mount --bind "$0" /usr && exec "$@"'),
+    f"{TOOLS}/bundler/usr",
 )
+"""Runs the command that follows with the Python and the libraries of a newer Debian, in a private mount namespace."""
+PYINSTALLER = (*IN_BUNDLERS_DEBIAN, "/usr/bin/python3.15", "-m", "PyInstaller")
+BUNDLERS_PACKAGES = f"{TOOLS}/bundler/packages"
 ARM_PYTHON = (
     *("env", "LD_LIBRARY_PATH=" + ":".join(map(str, TOOLS.glob("arm64/emulator/**/lib/*-linux-gnu")))),
     f"PYTHONPATH={SOURCES}:{TOOLS}/arm64/packages",
@@ -31,7 +31,7 @@ ARM_PYTHON = (
         f"{TOOLS}/arm64/emulator/usr/bin/qemu-aarch64",
         "-L",
         f"{TOOLS}/arm64",
-        f"{TOOLS}/arm64/usr/bin/python3",
+        f"{TOOLS}/arm64/python/bin/python3",
     ),
 )
 

@@ -6,7 +6,15 @@ import subprocess
 import pytest
 
 from support.waiting import HANG_S
-from tests.surroundings.installed import PYINSTALLER, ROOT, needs, running
+from tests.surroundings.installed import (
+    BUNDLERS_PACKAGES,
+    IN_BUNDLERS_DEBIAN,
+    PYINSTALLER,
+    ROOT,
+    SOURCES,
+    needs,
+    running,
+)
 
 pytestmark = [pytest.mark.slow, *needs("bundler")]
 
@@ -27,7 +35,9 @@ with service.testing():
 def test_bundled_program_runs_a_node(tmp_path):
     option = re.search(r"\| PyInstaller .*`(--.*?)`", (ROOT / "docs/guide/platforms.md").read_text())[1]
     (tmp_path / "program.py").write_text(PROGRAM)
-    command = [PYINSTALLER, *option.split(), "program.py"]
-    with running(command, tmp_path, PYINSTALLER_CONFIG_DIR=str(tmp_path)) as bundler:
+    command = [*PYINSTALLER, *option.split(), "program.py"]
+    variables = {"PYINSTALLER_CONFIG_DIR": str(tmp_path), "PYTHONPATH": f"{SOURCES}:{BUNDLERS_PACKAGES}"}
+    with running(command, tmp_path, **variables) as bundler:
         assert bundler.wait(8 * HANG_S) == 0, (tmp_path / "output").read_text()
-    assert subprocess.check_output([tmp_path / "dist/program/program"], timeout=HANG_S) == b"[(42,)]\n"
+    bundled = [*IN_BUNDLERS_DEBIAN, tmp_path / "dist/program/program"]
+    assert subprocess.check_output(bundled, timeout=HANG_S) == b"[(42,)]\n"

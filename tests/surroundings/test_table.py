@@ -73,8 +73,8 @@ WITH_REAL_PACKAGES = {
     ),
     "Datadog": Row(under=(f"{AGENTS}/ddtrace-run",), python=f"{AGENTS}/python", tools="agents"),
     "uWSGI": Row(
-        client=(*UWSGI, "--master", "--enable-threads", "--lazy-apps", "--socket=web", "--eval", IN_WORKER),
-        tools="uwsgi",
+        client=(*UWSGI, "--master", "--lazy-apps", "--socket=web", "--eval", IN_WORKER),
+        tools="agents",
     ),
     "one host with arm64": Row(third_python=ARM_PYTHON, tools="arm64"),
 }

@@ -1,9 +1,6 @@
-"""A master of uWSGI is refused if its workers would hang, and all other ways to run uWSGI work."""
+"""The workers of uWSGI answer, whatever the application has left open in the master when it was loaded."""
 
-import subprocess
-import sys
 from contextlib import closing, contextmanager
-from functools import cache
 from http.client import HTTPConnection
 
 import pytest
@@ -15,11 +12,10 @@ from tests.surroundings.installed import UWSGI, needs, running
 from totora import Node, Settings
 from totora.sqlite import SqlDatabase
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, *needs("agents")]
 
-REMEDY = "--enable-threads --lazy-apps"
 APPLICATION = """
-import asyncio, contextlib, os
+import contextlib, os
 import totora
 from totora.sqlite.default import connect, service
 
@@ -35,45 +31,20 @@ def application(environ, respond):
     return []
 """
 CHANNELS = "channels = totora.RaftNode.start(1, OWN, entry_type=str, data_dir='own')"
-LEAVES_A_THREAD = {
-    "service": "query()",
-    "client": "client = totora.Client(NODES).__enter__()",
-    "node": "node = totora.Node(1, OWN, entry_type=str, data_dir='own').__enter__()",
-    "channels": CHANNELS,
-}
-WORKS = {
-    "the remedy": (f"--master {REMEDY}", "query()"),
-    "threads": ("--master --enable-threads", "query()"),
+CASES = {
+    "open service": ("--master", "query()"),
+    "open client": ("--master", "client = totora.Client(NODES).__enter__()"),
+    "open node": ("--master", "node = totora.Node(1, OWN, entry_type=str, data_dir='own').__enter__()"),
+    "open channels": ("--master", CHANNELS),
     "lazy": ("--master --lazy-apps", "query()"),
-    "new GIL": ("--master --py-call-osafterfork", "query()"),
+    "fork hooks": ("--master --py-call-uwsgi-fork-hooks", "query()"),
     "no master": ("", "query()"),
     "no early call": ("--master", ""),
     "closed service": ("--master", "query(); service.close()"),
     "closed client": ("--master", "with totora.Client(NODES): pass"),
     "closed channels": ("--master", f"{CHANNELS}; channels[0].close()"),
 }
-STARTS_ANOTHER = """
-import time
-from totora.raft.system.native_threads import start_thread
-totora.raft.system.uwsgi.ENDING_S = 1
-start_thread(lambda: (time.sleep(0.2), start_thread(lambda: time.sleep(60), "totora-b")), "totora-a")
-"""
-IMITATION = """
-import os, sys, types
-sys.modules["uwsgi"] = types.SimpleNamespace(has_threads=0, masterpid=os.getpid, opt={})
-import totora.raft.system.uwsgi
-totora.raft.system.uwsgi.ENDING_S = 0
-import web
-"""
-
-
-@cache
-def needs_old_uwsgi():
-    if marks := needs("uwsgi"):
-        return marks
-    version = subprocess.check_output([*UWSGI, "--version"], text=True).partition("-")[0]
-    is_old = tuple(map(int, version.split("."))) < (2, 0, 27)
-    return [] if is_old else [pytest.mark.lacks("a uWSGI before 2.0.27, such as that of Debian 12")]
+"""The options of uWSGI, and the code that the application runs when it is loaded."""
 
 
 @contextmanager
@@ -88,20 +59,9 @@ def serving(command, at_import, folder):
         yield process
 
 
-@pytest.mark.parametrize("name", [pytest.param(each, marks=needs_old_uwsgi()) for each in LEAVES_A_THREAD])
-def test_master_with_a_thread_is_refused(name, tmp_path):
-    with serving(
-        [*UWSGI, "--master", "--socket=web", "-w", "web"], LEAVES_A_THREAD[name], tmp_path
-    ) as master:
-        assert master.wait(HANG_S) == 1
-    output = (tmp_path / "output").read_text()
-    assert REMEDY in output
-    assert "spawned uWSGI worker" not in output
-
-
-@pytest.mark.parametrize("name", [pytest.param(each, marks=needs("uwsgi")) for each in WORKS])
+@pytest.mark.parametrize("name", CASES)
 def test_workers_and_their_replacements_answer(name, tmp_path):
-    options, at_import = WORKS[name]
+    options, at_import = CASES[name]
     host, port = free_addresses(1)[1]
     if "--master" in options:
         options += " --max-requests 1 --min-worker-lifetime 0"
@@ -115,20 +75,3 @@ def test_workers_and_their_replacements_answer(name, tmp_path):
                 page.request("GET", "/")
                 with page.getresponse() as response:
                     assert response.status == 200
-    assert REMEDY not in output()
-
-
-@pytest.mark.parametrize(
-    ("at_import", "code", "names_remedy"),
-    [
-        pytest.param("query()", 1, True, id="open"),
-        pytest.param("query(); service.close()", 0, False, id="closed"),
-        pytest.param(STARTS_ANOTHER, 1, True, id="an ending thread starts another"),
-        pytest.param("asyncio.run(asyncio.to_thread(query))", 0, True, id="opened by another thread"),
-    ],
-)
-def test_imitated_master_decides_when_it_has_loaded(at_import, code, names_remedy, tmp_path):
-    """This needs no uWSGI, so CI can run it."""
-    with serving([sys.executable, "-c", IMITATION], at_import, tmp_path) as master:
-        assert master.wait(HANG_S) == code
-    assert (REMEDY in (tmp_path / "output").read_text()) == names_remedy
