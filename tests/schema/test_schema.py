@@ -2,7 +2,7 @@
 
 This file also runs by itself, without pytest. It then checks the known digests alone, in any interpreter that has msgspec:
 
-    PYTHONPATH=src python3.13 -m tests.schema.test_schema
+    PYTHONPATH=src python -m tests.schema.test_schema
 """
 
 from __future__ import annotations

@@ -16,8 +16,6 @@ from typing import Any, Final, Protocol
 
 lazy import gevent.event
 
-from .uwsgi import guard_uwsgi_master
-
 SIGNAL_CHECK_S: Final = 0.5
 """How often a waiting thread wakes up. Python runs signal handlers only in the main thread, and does not wake it if the
 system has given the signal to another thread, such as that of a client."""
@@ -160,7 +158,6 @@ def new_thread(run: Callable[[], None], name: str) -> threading.Thread:
 
     Its `start` raises RuntimeError if the system refuses the thread, and also if the thread dies as it starts.
     """
-    guard_uwsgi_master()
     thread = threading.Thread(target=run, name=name, daemon=True)
     vars(thread).update(pydev_do_not_trace=_WhenSuspending())
     # Nothing public ends the wait in `start`. With gevent, this is a greenlet, which waits for another kind of event.
