@@ -5,7 +5,7 @@ from typing import Any, Final
 
 import msgspec
 
-from ...raft.wire.recorded import decode_recorded, with_texts
+from ...raft.wire.recorded import GUARD_START, decode_recorded, with_texts
 from ...raft.wire.source_lines import without_marks
 from ...state.execution.large_records import decode_with_steps
 from .calls import Call
@@ -41,6 +41,8 @@ class ShownRecord:
             yield {"kind": "compacted sql"}
             return
         for sql, step in with_texts(steps):
+            if sql.startswith(GUARD_START):
+                continue  # totora has added this statement, which changes no rows.
             kind = "failed sql" if step.rowcount is None else "sql"
             yield {"kind": kind, "sql": sql, "value": decode_untyped(msgspec.msgpack.encode(step.parameters))}
 
