@@ -5,7 +5,6 @@
 - `commands`: the table of commands.
 - `demo`: `totora demo`.
 - `etcd`: `totora etcd`: translates the configuration of etcd into a node that serves its API.
-- `extensions`: the parts of commands that only replicated objects or etcd need.
 - `inspection`: decodes the log of a cluster for people, for `totora log`.
 - `main`: the entry point of the command `totora`.
 - `simulate`: `totora simulate`.

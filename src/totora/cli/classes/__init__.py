@@ -1,6 +1,6 @@
 """The commands for transactional and plain classes, and for the ready-made objects. They get only fixes.
 
-The commands that also serve a log or a state machine load their part from here through `cli.extensions`.
+The commands that also serve a log or a state machine load their part from here with a lazy import.
 
 - `failed_timers`: lists, retries and discards the timers whose commands have raised an error.
 - `import_records`: writes the records of a file to a running cluster.

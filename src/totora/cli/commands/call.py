@@ -16,7 +16,6 @@ from ...facade.service.machine import ServiceMachine
 from ...schema.json_values import JsonForm
 from ...state.methods.messages import hints_of
 from ...state.methods.method import Method, methods_of
-from .. import extensions
 from ..support.built_in import service_name
 from ..support.callee import Callee, arguments_of
 from ..support.cluster_options import ClusterOptions, cluster_options
@@ -24,6 +23,7 @@ from ..support.exits import Failed, Unusable
 from ..support.running import calling, new_client, run
 from ..support.text import to_json
 from ..support.user_code import import_named, machine_in, objects_in, objects_option
+lazy from ..classes.records.methods import callees
 
 _HELP: Final = """Run a command or a query, and print its result as JSON.
 
@@ -53,7 +53,7 @@ def call(
         objects = objects_in(found)
         whole = together(objects, None)
         client = new_client(options, objects=whole)
-        known = extensions.callees(objects, whole)
+        known = callees(objects, whole)
     elif machine.signature.has_methods:
         client = new_client(options, machine=machine.instance)
         known = {

@@ -1,7 +1,7 @@
 """What the library knows of the items of `objects=[...]`: enough to refuse other values, and to find their `Plugin`."""
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import ClassVar, Final, Protocol, TypeIs, runtime_checkable
+from typing import ClassVar, Final, Protocol, TypeGuard, TypeIs, runtime_checkable
 
 from ...errors import ConfigurationError
 from .plugin import Plugin
@@ -69,7 +69,7 @@ def flattened(objects: Iterable[object]) -> Iterator[Replica]:
             raise ConfigurationError(f"{each!r} is no replicated object: derive its class from Replicated")
 
 
-def is_replica(given: object) -> TypeIs[Replica]:
+def is_replica(given: object) -> TypeGuard[Replica]:
     return _has_plugin(given.__class__)  # Unlike `type`, this sees through a proxy, as `isinstance` does.
 
 
