@@ -175,6 +175,10 @@ class Cluster:
     def kill(self, id: NodeId) -> None:
         self._processes.kill(id)
 
+    def pause(self, id: NodeId) -> AbstractContextManager[None]:
+        """Freeze a node during the block. Its connections stay open."""
+        return self._processes.pause(id)
+
     def signal(self, id: NodeId, number: signal.Signals) -> int:
         return self._processes.kill(id, number)
 

@@ -231,6 +231,16 @@ def test_stopped_and_slow_nodes_are_reported(nodes):
     ]
 
 
+def test_frozen_voter_is_reported_as_a_loss():
+    peers = FOLLOWERS[0], msgspec.structs.replace(FOLLOWERS[1], overdue=True)
+    found = HEALTHY | {2: status(2, "leader", peers=peers)}
+    assert diagnose(found) == [], "a node that answers this host has only been late"
+    assert diagnose(found | {3: Unavailable("did not answer in time")}) == [
+        "node 3: did not answer in time",
+        "the cluster cannot lose another voter: restart node 3 at 10.0.0.3:7000, or check the network",
+    ]
+
+
 @pytest.mark.parametrize(
     ("roles", "removed", "spare", "remedy"),
     [

@@ -184,7 +184,7 @@ def test_return_of_the_same_leader_counts_as_in_etcd():
         async with serving() as [member]:
             await member.kv.put("a", "")
             for leader in (None, None, member.node.status().id, member.node.status().id):
-                probe.runtime(member.node).measures.became(leader)
+                probe.runtime(member.node).measures.became(member.node.status().term, leader)
             value = await scrape(member.address)
             assert value("etcd_server_leader_changes_seen_total") == 2
             assert value("totora_leader_changes_total") == 1

@@ -71,6 +71,96 @@ def page(served):
         yield page
 
 
+@pytest.fixture
+def three_nodes(tmp_path):
+    """Three nodes in processes of their own, and a function that opens the page of one of them."""
+    _, port = free_addresses(1)[1]
+    with running_cluster(tmp_path, 3, ["--http", f"127.0.0.{{id}}:{port}"]) as nodes, browser() as chromium:
+
+        def open_page(id):
+            page = chromium.page()
+            page.call("Page.navigate", url=nodes.wait_until(id, "monitor_started")["url"])
+            page.wait("document.title.includes('leads')")
+            return page
+
+        yield nodes, open_page
+
+
+AGE_S = r"""(([, count, unit]) => count * (unit === 'minute' ? 60 : 1))(
+  $('summary').textContent.match(/^for (\d+) (second|minute)/))"""
+"""The age of the leadership that the page shows."""
+
+
+def test_restarted_follower_shows_the_age_of_the_leadership(three_nodes):
+    nodes, open_page = three_nodes
+    leader, _ = nodes.leader()
+    follower = leader % 3 + 1
+    open_page(leader).wait(f"{AGE_S} >= 10")
+    nodes.kill(follower)
+    nodes.start(follower)
+    assert open_page(follower).run(AGE_S) >= 10
+
+
+def test_frozen_node_is_not_connected_and_gets_the_warning_of_a_killed_node(three_nodes):
+    nodes, open_page = three_nodes
+    leader, _ = nodes.leader()
+    frozen = leader % 3 + 1
+    (follower,) = {1, 2, 3} - {leader, frozen}
+    page = open_page(follower)
+    with nodes.pause(frozen):
+        page.wait("$('problems').textContent.includes('the cluster cannot lose another voter')")
+        assert f"start node {frozen} at " in page.text("problems")
+        assert page.text("nodes").count("1 of 2") == 2
+    page.wait("$('nodes').textContent.split('2 of 2').length === 4")
+
+
+def show_changed_state(page, changes):
+    """Let the page show the answer of its node, with the fields of a JavaScript object replaced, from now on."""
+    page.run(
+        f"""fetch('cluster').then(response => response.json()).then(state => {{
+          window.state = {{...state, ...{changes}}};
+          window.fetch = async () => Response.json(window.state);
+        }})"""
+    )
+
+
+def test_leader_that_does_not_report_its_age_is_shown_without_one(page):
+    show_changed_state(page, "{leader_since_s: null}")
+    page.wait("$('summary').textContent.startsWith('in term')")
+
+
+def test_cards_show_what_their_titles_say(page):
+    history = """[9, 2].map((value, index) => ({
+      time_s: state.time_s - 2 + index, entries_per_s: value, unapplied_entries: value,
+      commit_s: value, write_s: value, event_loop_s: value,
+    }))"""
+    show_changed_state(page, f"{{history: {history}}}")
+    page.wait("$('plots').textContent.includes('9.0 s')")
+    cards = (
+        "[...$('plots').children].map(card => [...card.children].slice(0, 3).map(part => part.textContent))"
+    )
+    assert page.run(cards) == [
+        ["Entries per second", "2", "max. 9"],
+        ["Longest commit as leader", "9.0 s", "latest 2.0 s"],
+        ["Longest write with sync", "9.0 s", "latest 2.0 s"],
+        ["Entries to execute", "2", "max. 9"],
+        ["Longest event loop delay", "9.0 s", "latest 2.0 s"],
+    ]
+
+
+def test_rate_is_no_higher_than_the_number_of_entries(page):
+    page.wait("/max. [1-9]/.test($('plots').firstChild.textContent)")
+    last_entry = page.run("$('nodes').rows[0].cells[5].textContent")
+    assert page.run("$('plots').querySelector('p').textContent") == f"max. {last_entry}"
+
+
+def test_phone_shows_all_columns_with_their_titles(page):
+    page.size(360, 780)
+    cells = """[...$('nodes').rows[0].cells].slice(4).map(cell =>
+      [getComputedStyle(cell, '::before').content, cell.getBoundingClientRect().right <= innerWidth])"""
+    assert page.run(cells) == [['"Behind "', True], ['"Last entry "', True], ['"Connected "', True]]
+
+
 def test_node_prints_the_address_of_its_page(served):
     nodes, url = served
     assert [event["url"] for event in nodes.events(1) if event["event"] == "monitor_started"] == [url]
@@ -101,12 +191,7 @@ def test_page_of_a_killed_leader_says_so(served, page, width):
 )
 def test_update_keeps_selected_text(page, selector):
     """The rest of the page still changes, and rows before the selected one come and go."""
-    page.run(
-        """fetch('cluster').then(response => response.json()).then(state => {
-          window.state = {...state, problems: ['first problem', 'second problem']};
-          window.fetch = async () => Response.json(window.state);
-        })"""
-    )
+    show_changed_state(page, "{problems: ['first problem', 'second problem']}")
     page.wait("$('problems').textContent.includes('second problem')")
     selected = page.run(
         f"(text => getSelection().setBaseAndExtent(text, 1, text, 9))(document.querySelector({selector!r}).firstChild),"

@@ -5,7 +5,7 @@ from collections import Counter, deque
 from typing import Any, Final, NamedTuple
 
 from ....ports import Clock
-from ....types import FAR_NS, LogIndex, NodeId
+from ....types import FAR_NS, LogIndex, NodeId, Term
 
 BOUNDS_S: Final = (
     0.0001,
@@ -90,6 +90,7 @@ class Measures:
         self._leader_since_ns = clock.now_ns()
         self._leader_lost_ns = clock.now_ns()
         self._leader: NodeId | None = None
+        self._leader_term: Term = 0
         self.next_ns = 0
         """The time from which the duration of another write of the log may be measured."""
         self.write_ns = 0
@@ -100,8 +101,8 @@ class Measures:
 
     @property
     def leader_age_s(self) -> float:
-        """For how many seconds there has been the current leader, as far as this node knows."""
-        return (self._clock.now_ns() - self._leader_since_ns) / 1e9
+        """For how many seconds this node has known the leader of the current term, or 0 if it knows no leader."""
+        return (self._clock.now_ns() - self._leader_since_ns) / 1e9 if self._has_leader else 0.0
 
     @property
     def leaderless_s(self) -> float:
@@ -122,7 +123,7 @@ class Measures:
         self.commits.add((self._clock.now_ns() - self._commit_ns) / 1e9)
         self.commit_index = FAR_NS
 
-    def became(self, leader: NodeId | None) -> None:
+    def became(self, term: Term, leader: NodeId | None) -> None:
         """Record a change of the node's role or leader. `leader` is None if it knows none."""
         # Stop measuring the current commit, because a new leader may replace its entries.
         self.commit_index = FAR_NS
@@ -133,8 +134,10 @@ class Measures:
         self._has_leader = leader is not None
         if leader is not None and leader != self._leader:
             self.leader_changes += 1
-            self._leader_since_ns = self._clock.now_ns()
             self._leader = leader
+        # A node that is elected again begins a new leadership, because the cluster had no leader in between.
+        if leader is not None and term != self._leader_term:
+            self._leader_since_ns, self._leader_term = self._clock.now_ns(), term
 
     def logged(self, level: str, event: str, fields: dict[str, Any]) -> None:
         self.event_counts[event] += 1
