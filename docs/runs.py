@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
 from totora.config import Settings
-from totora.player.data import page_data
+from totora.player.data import KINDS, page_data
 from totora.player.server import Server
 from totora.sim import Cluster
 from totora.sim.recording import Recording, contents
@@ -28,11 +28,18 @@ class Story:
     def note(self, text: str) -> None:
         self._recording.note(text)
 
-    def shows(self, *beginnings: str) -> bool:
-        """Whether the events since the last note include captions that begin with these texts, in this order."""
+    def shows(self, *beginnings: str, with_heartbeats: bool = False) -> bool:
+        """Whether the rows since the last note include captions that begin with these texts, in this order.
+
+        with_heartbeats: also count the events that the player hides until the reader ticks 'Show heartbeats'.
+        """
         lines, notes = self._recording.lines, self._recording.notes
         data = page_data(lines, (), notes, contents(self._cluster.world))
-        captions = [data["texts"][number] for number in data["short"]]
+        captions = [
+            data["texts"][number]
+            for kind, number in zip(data["kinds"], data["short"], strict=True)
+            if with_heartbeats or KINDS[kind] != "routine"
+        ]
         remaining = iter(captions[captions.index(notes[-1].text) :] if notes else captions)
         return all(any(caption.startswith(text) for caption in remaining) for text in beginnings)
 
@@ -148,7 +155,7 @@ def pre_vote(cluster: Cluster, story: Story) -> None:
     story.note(f"Node {leader} is the leader, in term {term}.")
     cluster.partition({away}).advance(3)
     assert story.shows(f"{away} has heard no leader, and asks whether it could win")
-    assert not story.shows(f"{away} learns that")
+    assert not story.shows(f"{away} learns that", with_heartbeats=True)
     story.note(
         f"Node {away} was cut off. It heard no leader, and asked whether it could win an election. Nobody answered."
     )
@@ -161,8 +168,9 @@ def pre_vote(cluster: Cluster, story: Story) -> None:
     )
     cluster.heal().settle()
     assert {(status.leader, status.term) for status in map(cluster.status, cluster.ids)} == {(leader, term)}
+    assert story.shows(f"{away} appends entry 2 (tea)")
     story.note(
-        f"The connection works again. Node {away} follows the same leader as before, which was not disturbed."
+        f"The connection works again. Node {away} got 'tea' from the same leader as before, which was not disturbed."
     )
 
 
@@ -198,8 +206,8 @@ def figure_7(cluster: Cluster, story: Story) -> None:
     assert story.shows(f"{lagging} appends entry 4 (beans)")
     assert all(cluster.values(id) == ["rice", "beans"] for id in cluster.ids)
     story.note(
-        f"All are connected again. Node {new} found the last entry in common with each node, and sent what follows. "
-        "'tea' and 'milk' are gone; they were never committed."
+        f"All are connected again. Node {lagging} appended 'beans'. Node {old} deleted 'tea' and 'milk', which were never "
+        "committed, and appended the leader's entries instead."
     )
 
 
@@ -238,8 +246,8 @@ def figure_8(cluster: Cluster, story: Story) -> None:
     assert (story.holders("tea"), story.holders("milk")) == ({1, 2}, {5})
     assert cluster.status(2).term == first_term
     story.note(
-        "(b) Node 1 crashed. Nodes 3 and 4, which had never seen 'tea', elected node 5 in a new term. "
-        "It got 'milk' from a client, and crashed before it could copy it. Node 2 was cut off meanwhile."
+        "(b) Node 1 lost power. Nodes 3 and 4, which had never seen 'tea', elected node 5 in a new term. "
+        "It got 'milk' from a client, and lost power before it could copy it. Node 2 was cut off meanwhile."
     )
     elect(cluster, 1, (2, 3))
     cluster.expect(lambda: cluster.status(3).last_index == tea, "node 3 has tea")
@@ -257,8 +265,8 @@ def figure_8(cluster: Cluster, story: Story) -> None:
     assert all(story.shows("5 starts", f"{id} votes for 5", "5 is the leader") for id in (3, 4))
     assert (story.holders("tea"), story.holders("milk")) == ({1, 2, 3}, {5})
     story.note(
-        "(d) Node 1 crashed again, and node 5 came back. Nodes 3 and 4 voted for it. Node 3 could, because 'milk' is of a later "
-        "term than 'tea', so the log of node 5 counts as newer."
+        "(d) Node 1 lost power again, and node 5 came back. Nodes 3 and 4 voted for it. "
+        "Node 3 could, because 'milk' is of a later term than 'tea', so the log of node 5 counts as newer."
     )
     cluster.expect(lambda: cluster.values(3) == ["milk"], "milk is committed")
     assert story.equal_to(5) == {3, 4, 5}
@@ -309,14 +317,25 @@ def member_change(cluster: Cluster, story: Story) -> None:
     asked = cluster.spawn(lambda node: node.members.remove(gone, timeout_s=30), at=leader)
     cluster.expect(lambda: cluster.status(leader).last_index == 2, "both groups count")
     staying = " ".join(map(str, sorted(cluster.others(gone))))
-    assert story.shows(f"{leader} appends entry 2 (members {staying} and 1 2 3 4)")
+    assert story.shows(
+        f"{leader} is asked to read",
+        f"{leader} answers a read",
+        f"{leader} appends entry 2 (members {staying} and 1 2 3 4)",
+    )
     assert cluster.status(leader).commit_index == 1
     story.note(
-        "The leader appended both lists of members. Until this is committed, it needs a majority of each of them."
+        "The request first read the current members. Then the leader appended entry 2, with the new and the old list. "
+        "To commit this entry, it needs a majority of each list."
     )
     asked.result()
-    assert story.shows(f"{leader} appends entry 3 (members {staying})", f"{leader} commits entries up to 3")
-    story.note(f"Then it appended the new list alone. Node {gone} no longer counts, and can be turned off.")
+    assert story.shows(
+        f"{leader} commits entries up to 2, and appends entry 3 (members {staying})",
+        f"{leader} commits entries up to 3",
+    )
+    story.note(
+        "The leader committed entry 2, and then entry 3, which has only the new list. "
+        f"Node {gone} no longer counts, and can be turned off."
+    )
     cluster.advance(0.3)
 
 
@@ -374,7 +393,8 @@ def stale_leader(cluster: Cluster, story: Story) -> None:
     cluster.heal()
     assert asked.result() == milk
     assert story.shows(
-        f"{old} no longer leads: there is a later term", f"{new} answers a read as of entry {milk}"
+        f"{old} no longer leads: there is a later term",
+        f"{new} is asked by {old}, and answers its read as of entry {milk}",
     )
     story.note(
         f"The connection works again. Node {old} learned of the later term, and asked the new leader. "
@@ -389,12 +409,15 @@ def lost_disk(cluster: Cluster, story: Story) -> None:
     assert cluster.role(leader) == "leader"
     assert story.holders("tea") == {1, 2, 3}
     story.note(f"Node {leader} is the leader, and all have 'tea'.")
-    cluster.wipe(lost).start(lost).advance(3)
+    cluster.wipe(lost).start(lost)
+    cluster.expect(lambda: cluster.role(lost) == "pre-candidate", "it asks for votes")
     assert all("remove the member" in (peer.refused or "") for peer in cluster.status(lost).peers)
     assert cluster.status(lost).last_index == 0
+    asks = f"{lost} has heard no leader, and asks"
+    assert all(story.shows(f"{id} rejects {lost}", asks) for id in cluster.others(lost))
     story.note(
         f"The disk of node {lost} was replaced by an empty one. The others reject the node, because it has forgotten its votes "
-        "and its entries. An operator must replace it by a new member."
+        "and its entries, so its messages do not reach them. An operator must replace it by a new member."
     )
 
 
@@ -427,5 +450,10 @@ RUNS: Final = {
         # A leader that is cut off steps down after one to two seconds. The others must be faster for this lesson.
         settings=Settings(transport="udp", segment_bytes=64 << 10, election_max_s=1.3),
     ),
-    "lost-disk": Run("A lost disk", lost_disk),
+    "lost-disk": Run(
+        "A lost disk",
+        lost_disk,
+        # With datagrams, the node would still receive heartbeats, and its answers would distract from the rejection.
+        settings=Settings(segment_bytes=64 << 10),
+    ),
 }

@@ -166,6 +166,60 @@ def test_click_on_a_dot_selects_its_event_although_arrows_begin_there(page, elec
         assert click_timeline(page, x + 2, y + 2) == event
 
 
+def test_click_on_an_arrow_beside_a_dot_selects_the_arrow(page, election):
+    """An arrow between the outer lanes passes the dots of the middle lane."""
+    page.size(1280, 800)
+    page.open(election)
+    points = page.run(
+        """[...run.crossing(0, run.rows.length)].flatMap(message => {
+          const [x1, y1, x2, y2] = timeline.endsOf(message);
+          return Array.from({length: 100}, (_, step) => [x1 + (x2 - x1) * step / 100, y1 + (y2 - y1) * step / 100])
+            .map(([x, y]) => [Math.round(x), Math.round(y), run.rows[Math.floor(Math.round(y) / ROW)]])
+            .filter(([x, y, event]) => {
+              const toDot = Math.hypot(x - timeline.x(run.lane.get(run.at[event])), y - (run.rowOf[event] + 0.5) * ROW);
+              const ofDot = [...run.sentBy.get(event) ?? [], ...run.receivedBy.get(event) ?? []];
+              const isClear = ofDot.every(other => distanceToLine(x, y, timeline.endsOf(other)) > 2);
+              return run.kinds[event] < IMPORTANT && isClear && toDot > 6 && toDot < 8;
+            });
+        })"""
+    )
+    assert points
+    for x, y, dot in points:
+        assert click_timeline(page, x, y) != dot
+
+
+def test_key_for_failures_finds_a_node_that_loses_power(page, election):
+    page.open(election)
+    page.press("f")
+    assert "loses power" in page.text("why")
+
+
+def test_search_finds_messages(page, election):
+    page.size(1280, 800)
+    page.open(election)
+    page.press("/")
+    page.type("AppendEntries")
+    page.press("Enter", "\r")
+    assert "AppendEntries" in page.text("messages")
+    assert " of " in page.text("found")
+
+
+def test_box_for_heartbeats_is_right_after_going_back(page, election, tmp_path):
+    other = tmp_path / "other.html"
+    other.write_text(make_page(hostile_trace(), title="other"), "utf-8")
+    page.size(1280, 800)
+    page.open(election)
+    page.click_on("routine")
+    # With this listener, the browser loads the page anew when it returns, instead of keeping it in memory.
+    page.run("addEventListener('unload', () => {})")
+    page.open(other.as_uri())
+    page.wait("document.title === 'other'")
+    page.run("history.back()")
+    page.wait("document.title === 'An election' && document.readyState === 'complete'")
+    page.run("new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done)))")
+    assert page.run("at('routine').checked === timeline.routine")
+
+
 @pytest.mark.parametrize("control", ["note", "election", "forward", "back", "routine"])
 def test_space_plays_after_a_click(page, election, control):
     page.size(1280, 800)

@@ -166,6 +166,15 @@ def test_replay_writes_the_page_and_names_the_violation(tmp_path: Path) -> None:
     assert report["violation"] == texts_of(data)[-1]
 
 
+def test_rejection_of_an_unknown_node_is_no_valid_trace(tmp_path: Path) -> None:
+    *lines, last = hostile_trace()
+    trace = tmp_path / "run.jsonl"
+    trace.write_bytes(b"\n".join([*lines, json.dumps(json.loads(last) | {"rejected": [[9, 1]]}).encode()]))
+    result = invoke("replay", str(trace))
+    assert result.exit_code == 1
+    assert "rejected names a node that is no voter and no joiner: [9, 1]" in result.stderr
+
+
 def test_replay_rejects_invalid_trace(tmp_path: Path) -> None:
     trace = tmp_path / "run.jsonl"
     trace.write_text("{}")

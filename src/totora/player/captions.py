@@ -52,6 +52,14 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "Figure 2, State: persistent state on all servers",
         "raft.core.raft.Raft.__init__",
     ),
+    "rejects_wiped": Caption(
+        "important",
+        "{node} rejects {sender}, which has lost its data",
+        "Node {node} rejects the connection of node {sender}, which has forgotten its votes and its entries, "
+        "and could therefore vote twice in a term, or help to elect a leader that lacks a committed entry.",
+        "Figure 2, State: persistent state on all servers",
+        "raft.wire.handshake._check_peer",
+    ),
     "power": Caption(
         "fault",
         "{node} loses power",
@@ -308,8 +316,8 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "change",
         "{node} cannot append yet: its log differs before entry {next}",
         "Node {node} rejects the message of the leader, node {sender}, because its log has no entry "
-        "{prev} of term {prev_term}, which the new entries follow; the leader tries again from an earlier"
-        " entry.",
+        "{prev} of term {prev_term}, which the new entries follow; if this answer reaches the leader, it "
+        "tries again from an earlier entry.",
         "Figure 2, AppendEntries RPC, receiver 2",
         "raft.core.replication.on_append_entries",
     ),
@@ -399,6 +407,22 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "section 8; thesis, section 6.4",
         "raft.core.reads.advance_reads",
     ),
+    "reads_for_follower": Caption(
+        "change",
+        "{node} is asked by {sender}, and answers its read as of entry {read}",
+        "Node {sender} has asked the leader, node {node}, on behalf of a client; node {node} knows that it "
+        "still leads, so it answers that the read must include everything up to entry {read}.",
+        "section 8; thesis, section 6.4",
+        "raft.core.reads.read_requested",
+    ),
+    "read_asked_by_follower": Caption(
+        "change",
+        "{node} is asked by {sender} to confirm a read",
+        "Node {sender} has asked the leader, node {node}, on behalf of a client; node {node} first makes "
+        "sure that it still leads.",
+        "section 8; thesis, section 6.4",
+        "raft.core.reads.read_requested",
+    ),
     "reads_leased": Caption(
         "routine",
         "{node} answers a read as of entry {read}, by its lease",
@@ -444,6 +468,14 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "{node} appends {entries}, and uses these members",
         "The leader, node {node}, appends {entries}, and uses these members from now on, even before the "
         "entry is committed.",
+        "section 6",
+        "raft.core.membership.advance_change",
+    ),
+    "commits_members": Caption(
+        "important",
+        "{node} commits entries up to {commit}, and appends {entries}",
+        "The leader, node {node}, commits the entries up to {commit}, so the change of the members can take "
+        "its next step: the leader appends {entries}, and uses these members from now on.",
         "section 6",
         "raft.core.membership.advance_change",
     ),

@@ -182,6 +182,11 @@ def _acknowledged(sender: int, match: int, before: ServerState, leader: Server, 
     return "acknowledged", {"match": match}
 
 
+def _is_from_follower(read: Step) -> bool:
+    """Whether a follower has sent this read. Leased reads do not count, because they are routine."""
+    return read.sender not in (None, read.node) and not read.leased
+
+
 def _local_event(
     record: Step, before: ServerState, server: Server, change: LogChange | None, entries: str
 ) -> Case:
@@ -191,7 +196,8 @@ def _local_event(
         name = "snapshot" if record.event == "snapshotted" else "installed"
         return name, {"snapshot": record.snapshot[0]}
     if after.role == "leader" and record.voters and entries:
-        return "members", {"entries": entries}
+        name = "commits_members" if after.commit_index > before.commit_index else "members"
+        return name, {"entries": entries}
     if change is not None and change.spans:
         return "proposed" if record.event == "proposed" else "appends_own", {"entries": entries}
     if after.commit_index > before.commit_index:
@@ -200,6 +206,10 @@ def _local_event(
         return "later_term", {}
     if before.role not in ("follower", after.role):
         return "gives_up", {}
+    if record.event == "read_requested" and after.role == "leader" and _is_from_follower(record):
+        if record.reads:
+            return "reads_for_follower", {"read": record.reads[0][1]}
+        return "read_asked_by_follower", {}
     if record.reads:
         return "reads_leased" if record.leased else "reads", {"read": record.reads[0][1]}
     match record.event:

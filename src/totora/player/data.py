@@ -92,6 +92,9 @@ class _Builder:
         self.times_ns.append(self.end_ns - (self.start_ns or 0))
 
     def add_record(self, record: Started | Step | Crashed) -> None:
+        for node, peer in record.rejected if isinstance(record, Step) else ():
+            self.arrows.reject(node, peer)
+            self._explain("rejects_wiped", {}, node, peer)
         id, event = record.node, len(self.events)
         server = self.servers[id]
         before, change = server.state, None

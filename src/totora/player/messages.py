@@ -31,6 +31,9 @@ OPEN: Final = 4
 The constants above stand for a lost, a late and a duplicated message. An ordinary message has the code 0.
 """
 
+REJECTED: Final = 5
+"""The code for a message that did not arrive, because one of the two nodes rejects the connection of the other."""
+
 _SORTED: Final = msgspec.json.Encoder(order="sorted")
 
 type _Key = tuple[int, int, bytes]
@@ -41,6 +44,7 @@ class Arrow:
     """A message, which the page draws from an event of its sender to an event of its receiver.
 
     sent, received: the numbers of these events. `received` is None if the message never arrived.
+    is_rejected: whether one of the two nodes rejected the connection of the other when the message was sent.
     """
 
     sent: int
@@ -51,6 +55,7 @@ class Arrow:
     received: int | None = None
     received_ns: int = 0
     fate: int = 0
+    is_rejected: bool = False
 
 
 @dataclass(slots=True)
@@ -72,13 +77,22 @@ class Arrows:
     arrows: list[Arrow] = field(default_factory=list)
     _open: dict[_Key, list[Arrow]] = field(default_factory=dict)
     _done: dict[_Key, Arrow] = field(default_factory=dict)
+    _rejections: set[tuple[int, int]] = field(default_factory=set)
+
+    def reject(self, node: int, peer: int) -> None:
+        """Record that `node` rejects the connection of `peer`, until it receives a message from that peer again."""
+        self._rejections.add((node, peer))
 
     def add(self, event: int, step: Step) -> None:
         """Add the messages that an event received and sent."""
         if step.sender is not None and step.message is not None:
             self._receive(event, step.t_ns, step.sender, step.node, step.message)
+            self._rejections.discard((step.node, step.sender))
         for receiver, message in step.sent:
             arrow = Arrow(event, step.t_ns, step.node, receiver, format_message(message))
+            arrow.is_rejected = not self._rejections.isdisjoint(
+                [(step.node, receiver), (receiver, step.node)]
+            )
             self.arrows.append(arrow)
             self._open.setdefault((step.node, receiver, _SORTED.encode(message)), []).append(arrow)
 
@@ -103,7 +117,9 @@ class Arrows:
         usual_ns = median(delays) if delays else 0
         late_ns = max(LATE_NS, LATE_TIMES * usual_ns)
         for arrow in self.arrows:
-            if arrow.received is None:
+            if arrow.received is None and arrow.is_rejected:
+                arrow.fate = REJECTED
+            elif arrow.received is None:
                 arrow.fate = OPEN if end_ns - arrow.sent_ns < max(2 * usual_ns, 1) else LOST
             elif arrow.fate != TWICE and arrow.received_ns - arrow.sent_ns >= late_ns:
                 arrow.fate = LATE

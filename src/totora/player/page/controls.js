@@ -5,6 +5,13 @@ const timeline = new Timeline(run, event => { pause(); choose(event); });
 const panel = new Panel(run);
 let current = 0, timer = null;
 
+// A site with its own switch for the theme can link to the page with `?theme=dark` or `?theme=light`.
+const prefersDark = matchMedia('(prefers-color-scheme: dark)');
+function applyTheme() {
+  const asked = new URLSearchParams(location.search).get('theme'), preferred = prefersDark.matches ? 'dark' : 'light';
+  document.documentElement.dataset.theme = Object.hasOwn(COLOURS, asked) ? asked : preferred;
+}
+
 function choose(event) {
   if (!(event >= 0 && event < run.size)) return false;  // There may be no event at all.
   current = event;
@@ -39,6 +46,9 @@ function scheduleStep() {
 
 const is = kind => event => run.kinds[event] === kind;
 const isElection = event => run.kinds[event] === IMPORTANT && run.states[run.state[event]][ROLE] === 'candidate';
+const goesDown = event => run.kinds[event] === FAULT && run.states[run.state[event]][ROLE] === 'down';
+// If the run has broken a rule, that failure must not get lost among the crashes of its nodes.
+const isFailure = run.kinds.includes(FAILURE) ? is(FAILURE) : goesDown;
 
 function jump(matches, direction) {
   pause();
@@ -52,11 +62,13 @@ function search(direction) {
   timeline.found = null;
   at('found').textContent = '';
   if (wanted) {
-    const texts = new Set();
-    run.texts.forEach((text, number) => { if (text.toLowerCase().includes(wanted)) texts.add(number); });
+    const matching = texts => texts.map(text => text.toLowerCase().includes(wanted));
+    const captions = matching(run.texts), messages = matching(run.messages.texts);
+    const hasMessage = (groups, event) => groups.get(event)?.some(message => messages[run.messages.text[message]]);
+    const matches = event => captions[run.short[event]] || captions[run.why[event]]
+      || hasMessage(run.sentBy, event) || hasMessage(run.receivedBy, event);
     const found = [];
-    for (let event = 0; event < run.size; event++)
-      if (isShown(event) && (texts.has(run.short[event]) || texts.has(run.why[event]))) found.push(event);
+    for (let event = 0; event < run.size; event++) if (isShown(event) && matches(event)) found.push(event);
     timeline.found = new Set(found);
     if (found.length && direction) {
       const next = direction > 0 ? found.find(event => event > current) ?? found[0]
@@ -82,7 +94,7 @@ const KEYS = {
   ArrowUp: () => { pause(); step(-1); }, ArrowLeft: () => { pause(); step(-1); },
   PageDown: () => { for (let n = 0; n < 10; n++) step(1); }, PageUp: () => { for (let n = 0; n < 10; n++) step(-1); },
   Home: () => choose(run.rows[0]), End: () => choose(run.rows.at(-1)),
-  ' ': play, e: () => jump(isElection, 1), E: () => jump(isElection, -1), n: () => jump(is(NOTE), 1), N: () => jump(is(NOTE), -1), f: () => jump(is(FAILURE), 1), F: () => jump(is(FAILURE), -1),
+  ' ': play, e: () => jump(isElection, 1), E: () => jump(isElection, -1), n: () => jump(is(NOTE), 1), N: () => jump(is(NOTE), -1), f: () => jump(isFailure, 1), F: () => jump(isFailure, -1),
   '/': () => at('search').focus(), h: () => { at('routine').checked = !at('routine').checked; showRoutine(); },
 };
 
@@ -107,12 +119,13 @@ at('play').onclick = play;
 at('speed').onchange = () => { if (timer !== null) { pause(); play(); } };
 at('election').onclick = () => jump(isElection, 1);
 at('note').onclick = () => jump(is(NOTE), 1);
-at('failure').onclick = () => jump(is(FAILURE), 1);
+at('failure').onclick = () => jump(isFailure, 1);
 at('search').oninput = () => search(0);
 at('search').onkeydown = pressed => { if (pressed.key === 'Enter') search(pressed.shiftKey ? -1 : 1); };
 at('routine').onchange = showRoutine;
-onresize = isDark.onchange = () => { timeline.layout(); choose(current); };
+onresize = prefersDark.onchange = () => { applyTheme(); timeline.layout(); choose(current); };
 
+applyTheme();
 at('title').textContent = document.title;
 at('routine').checked = run.routine;
 at('election').disabled = run.next(-1, 1, isElection) < 0;

@@ -1,6 +1,6 @@
 // The data of a run, and questions about it. Events are numbers from 0; rows are the events that are shown.
-const ROUTINE = 0, IMPORTANT = 2, NOTE = 4, FAILURE = 5;
-const LOST = 1, LATE = 2, TWICE = 3, OPEN = 4;
+const ROUTINE = 0, IMPORTANT = 2, FAULT = 3, NOTE = 4, FAILURE = 5;
+const LOST = 1, LATE = 2, TWICE = 3, OPEN = 4, REJECTED = 5;
 const ROLE = 0, TERM = 1, COMMIT = 5;
 const CHUNK = 64;
 

@@ -41,11 +41,12 @@ class Panel {
   showMessages(event) {
     const { run } = this, { from, to, text, texts, fate } = run.messages;
     const remarks = { [LOST]: ', is lost', [LATE]: ', late', [TWICE]: ', again', [OPEN]: ', has not arrived yet' };
+    const outcomes = { [LATE]: ' (arrives late)', [LOST]: ' (lost)', [REJECTED]: ' (connection rejected)' };
     const grouped = new Map();
     for (const message of run.sentBy.get(event) ?? []) {
       if (fate[message] === TWICE) continue;
       const what = texts[text[message]];
-      const receiver = run.names.get(to[message]) + (fate[message] === LATE ? ' (arrives late)' : fate[message] === LOST ? ' (lost)' : '');
+      const receiver = run.names.get(to[message]) + (outcomes[fate[message]] ?? '');
       grouped.set(what, [...grouped.get(what) ?? [], receiver]);
     }
     const lines = (run.receivedBy.get(event) ?? []).map(message =>

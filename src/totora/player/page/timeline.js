@@ -1,15 +1,14 @@
 // Draws the visible part of the timeline on a canvas. One row for each event, one lane for each node, the text beside them.
 const ROW = 26, TOP = 26, HEIGHT_MAX = 12e6, LINES_MAX = 3;
+const LOW = 10 * ROW;  // A timeline with less height, as on a phone, has no room for long notes.
 const DOT_REACH = 8, ARROW_REACH = 5;  // pixels by which a click may miss
 const COLOURS = {
   light: ['#8a9099', '#2f6fd0', '#c2410c', '#15803d', '#a21caf', '#0e7490', '#a16207', '#be123c', '#6d28d9'],
   dark: ['#7d858f', '#7fb0f7', '#fb9a5b', '#6fd08c', '#e58af0', '#5fd0e2', '#e6c04d', '#fb8ba0', '#b79cff'],
 };
 
-const isDark = matchMedia('(prefers-color-scheme: dark)');
-
 function colourOf(term) {
-  const colours = COLOURS[isDark.matches ? 'dark' : 'light'];
+  const colours = COLOURS[document.documentElement.dataset.theme];
   return term ? colours[1 + (term - 1) % (colours.length - 1)] : colours[0];
 }
 
@@ -44,16 +43,24 @@ class Timeline {
     const { run } = this, row = Math.floor(y / ROW), event = run.rows[row];
     // Notes and dots are drawn over the arrows.
     const toDot = Math.hypot(x - this.x(run.lane.get(run.at[event])), y - (run.rowOf[event] + 0.5) * ROW);
-    if (isWide(run.kinds[event]) || toDot < DOT_REACH) return event;
+    if (isWide(run.kinds[event]) || toDot <= this.radiusOf(event)) return event;
     let nearest = null, least = ARROW_REACH;
     for (const message of run.crossing(row - 1, row + 1)) {
       const ends = this.endsOf(message), distance = ends ? distanceToLine(x, y, ends) : Infinity;
       if (distance < least) [nearest, least] = [message, distance];
     }
     if (nearest === null) return event;
+    // A click just beside a dot does not mean one of the arrows that begin or end there.
+    const { sent, received } = run.messages, isOwn = sent[nearest] === event || received[nearest] === event;
+    if (isOwn && toDot < DOT_REACH) return event;
     // The receiving event is about this message alone, but it may be hidden, or the message may never arrive.
-    const received = run.messages.received[nearest];
-    return run.rows[run.rowOf[received]] === received ? received : run.messages.sent[nearest];
+    return run.rows[run.rowOf[received[nearest]]] === received[nearest] ? received[nearest] : sent[nearest];
+  }
+
+  // The radius of an event's dot.
+  radiusOf(event) {
+    const kind = this.run.kinds[event];
+    return (kind === IMPORTANT ? 7 : kind === ROUTINE ? 4 : 5) * Math.max(0.6, this.unit);
   }
 
   layout() {
@@ -99,7 +106,10 @@ class Timeline {
     let lines = this.wrapped.get(key);
     if (!lines) {
       this.ctx.font = this.font(style ? 600 : 400, 13);
-      lines = this.wrap(this.run.texts[text], style === 2 ? this.width - this.left - 12 : this.width - this.textAt - 6);
+      const width = style === 2 ? this.width - this.left - 12 : this.width - this.textAt - 6;
+      // The panel shows the whole note.
+      const isOneLine = style === 2 && this.height < LOW;
+      lines = isOneLine ? [this.fit(this.run.texts[text], width)] : this.wrap(this.run.texts[text], width);
       this.wrapped.set(key, lines);
     }
     return lines;
@@ -199,9 +209,10 @@ class Timeline {
 
   // The arrow of a message as [x1, y1, x2, y2], or null if its receiver has no lane.
   endsOf(message) {
-    const { run } = this, { sent, received, from, to } = run.messages, lane = run.lane.get(to[message]);
+    const { run } = this, { sent, received, from, to, fate } = run.messages, lane = run.lane.get(to[message]);
     if (lane === undefined) return null;
     const x1 = this.x(run.lane.get(from[message])), x2 = this.x(lane), y1 = (run.rowOf[sent[message]] + 0.5) * ROW;
+    if (fate[message] === REJECTED) return [x1, y1, x2 - Math.sign(x2 - x1) * 9 * this.unit, y1 + ROW * 0.4];
     if (received[message] < 0) return [x1, y1, x1 + (x2 - x1) * 0.6, y1 + ROW * 0.7];
     return [x1, y1, x2, (run.rowOf[received[message]] + 0.5) * ROW];
   }
@@ -213,7 +224,7 @@ class Timeline {
     const how = fate[message], isOpen = received[message] < 0;
     const chosen = sent[message] === this.selected || received[message] === this.selected;
     ctx.globalAlpha = chosen ? 1 : 0.55;
-    ctx.strokeStyle = ctx.fillStyle = how === LOST ? this.colour('bad') : how === LATE || how === TWICE ? this.colour('late') : colourOf(state[TERM]);
+    ctx.strokeStyle = ctx.fillStyle = how === LOST || how === REJECTED ? this.colour('bad') : how === LATE || how === TWICE ? this.colour('late') : colourOf(state[TERM]);
     ctx.lineWidth = chosen ? 2.2 : 1.2;
     ctx.setLineDash(how === LOST || how === LATE ? [5, 4] : how === OPEN ? [2, 3] : []);
     const side = Math.sign(x2 - x1), angle = Math.atan2(y2 - y1, x2 - x1);
@@ -225,6 +236,8 @@ class Timeline {
       ctx.beginPath();
       ctx.moveTo(x2 - 4, y2 - 4); ctx.lineTo(x2 + 4, y2 + 4); ctx.moveTo(x2 - 4, y2 + 4); ctx.lineTo(x2 + 4, y2 - 4);
       ctx.stroke();
+    } else if (how === REJECTED) {
+      ctx.fillRect(x2 - 1.5, y2 - 6, 3, 12);
     } else if (!isOpen) {
       const tip = [x2 - side * 5 * Math.abs(Math.cos(angle)), y2 - 5 * Math.sin(angle)];
       ctx.beginPath();
@@ -241,7 +254,7 @@ class Timeline {
     if (lane !== undefined && !line) {
       const [role, term] = run.states[run.state[event]];
       ctx.beginPath();
-      ctx.arc(this.x(lane), y, (kind === IMPORTANT ? 7 : kind === ROUTINE ? 4 : 5) * Math.max(0.6, this.unit), 0, 7);
+      ctx.arc(this.x(lane), y, this.radiusOf(event), 0, 7);
       ctx.fillStyle = role === 'down' ? this.colour('bad') : colourOf(term);
       ctx.fill();
       ctx.lineWidth = 2 * this.unit;
