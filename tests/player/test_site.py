@@ -3,6 +3,8 @@
 The site is built with its real settings but only a few pages, because the whole manual takes minutes.
 """
 
+import re
+import shutil
 import subprocess
 import sys
 from functools import partial
@@ -23,17 +25,33 @@ SIZES = pytest.mark.parametrize("size", [PHONE, DESKTOP], ids=["phone", "desktop
 SPACE = '<div style="height: 2000px"></div>'
 """Makes a page long enough to scroll."""
 
+SEARCHED = {
+    "appendix": "# Django\n",
+    "design": "# Django\n",
+    "guide": "# Websites\n\nThey may use Django.\n",
+    "reference": "# Settings\n\nSome concern Django.\n",
+}
+"""A page for each of these folders. Sphinx itself would prefer those with the word in their title."""
+
 
 @pytest.fixture(scope="module")
 def address(tmp_path_factory):
     """Serve a page for each run and each table. A browser would not let a page from a file look into its frames."""
     source, site = tmp_path_factory.mktemp("source"), tmp_path_factory.mktemp("site")
-    (source / "guide").mkdir()
+    for folder, text in SEARCHED.items():
+        (source / folder).mkdir()
+        (source / folder / "searched.md").write_text(text)
+    shutil.copy(ROOT / "docs/demo.svg", source)
+    (source / "guide/demo.md").write_text("# Demo\n\n![The demo](../demo.svg)\n")
+    # The links of this page lead to pages that are not built, and its text would add a result to the search.
+    alternatives = (ROOT / "docs/guide/alternatives.md").read_text("utf-8")
+    alternatives = re.sub(r"\]\([^)]*\)", "](searched.md)", alternatives).replace("Django", "Flask")
+    (source / "guide/alternatives.md").write_text(alternatives, "utf-8")
     for directive, names in ("run", RUNS), ("source-table", TABLES):
         for name in names:
             text = f"# {name}\n\n{SPACE}\n\n```{{{directive}}} {name}\n```\n\n{SPACE}\n"
             (source / "guide" / f"{name}.md").write_text(text)
-    (source / "index.md").write_text("# Site\n\n```{toctree}\n:glob:\n\nguide/*\n```\n")
+    (source / "index.md").write_text("# Site\n\n```{toctree}\n:glob:\n\n*/*\n```\n")
     subprocess.run([sys.executable, "-m", "sphinx", "-qW", "-c", ROOT / "docs", source, site], check=True)
     with ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=site)) as server:
         Thread(target=server.serve_forever).start()
@@ -128,7 +146,88 @@ def test_player_follows_the_theme_of_the_site(site):
         site.page.wait(
             f"frames[0].getComputedStyle(frames[0].document.body).backgroundColor === {background!r}"
         )
-        assert site.player("isDark.matches") == (theme == "dark")
+        assert site.player("document.documentElement.dataset.theme") == theme
+
+
+@pytest.mark.parametrize(
+    ("theme", "background"), [("dark", "rgb(22, 24, 27)"), ("light", "rgb(255, 255, 255)")]
+)
+def test_page_of_its_own_keeps_the_theme_of_the_site(site, theme, background):
+    site.open_run("election", DESKTOP)
+    site.page.size(*DESKTOP, dark=theme != "dark")
+    site.page.run(f"document.body.dataset.theme = {theme!r}")
+    (link,) = site.page.run(
+        "[...document.querySelectorAll('a[href*=runs]')].filter(link => link.checkVisibility()).map(link => link.href)"
+    )
+    site.page.call("Page.navigate", url=link)
+    site.page.wait("document.documentElement?.dataset.ready === 'yes'")
+    assert site.page.run("getComputedStyle(document.body).backgroundColor") == background
+
+
+CAPTIONS = "[...new Set(run.rows)].map(event => run.texts[run.short[event]])"
+
+
+def test_lost_disk_shows_the_rejection(site):
+    site.open_run("lost-disk", DESKTOP)
+    *_, started, first, second, asks, note = site.player(CAPTIONS)
+    assert started == "3 starts without its old data"
+    assert {first, second} == {f"{id} rejects 3, which has lost its data" for id in (1, 2)}
+    assert asks.startswith("3 has heard no leader")
+    assert "The others reject the node" in note
+    site.player("choose(run.next(run.rows.at(-1), -1, isShown))")
+    assert "sent to 1 (connection rejected), 2 (connection rejected)" in site.player(
+        "at('messages').textContent"
+    )
+
+
+@pytest.mark.parametrize(
+    ("name", "row"),
+    [
+        ("stale-leader", "2 is asked by 1, and answers its read as of entry 4"),
+        ("member-change", "1 commits entries up to 2, and appends entry 3 (members 1 2 3)"),
+    ],
+)
+def test_step_that_a_note_names_has_a_row(site, name, row):
+    site.open_run(name, DESKTOP)
+    assert row in site.player(CAPTIONS)
+
+
+def test_note_takes_one_row_of_a_low_timeline(site):
+    site.open_run("figure-8", PHONE)
+    assert set(site.at_each_note("timeline.linesOf(current).length")) == {1}
+
+
+def test_phone_shows_the_message_of_each_event(site):
+    site.open_run("figure-8", PHONE)
+    hidden = site.player(
+        "[...new Set(run.rows)].filter(event => choose(event)"
+        "  && at('messages').firstChild?.getBoundingClientRect().bottom > innerHeight)"
+    )
+    assert hidden == []
+
+
+def test_search_finds_the_guide_before_the_appendix_and_the_internals(site, address):
+    site.page.call("Page.navigate", url=f"{address}/search.html?q=Django")
+    site.page.wait("document.querySelector('.search-summary')?.textContent.includes('finished')")
+    found = site.page.run("[...document.querySelectorAll('ul.search > li > a')].map(link => link.pathname)")
+    folders = [path.split("/")[1] for path in found if path.endswith("/searched.html")]
+    assert folders[:2] == ["guide", "reference"]
+    assert set(folders[2:]) == {"appendix", "design"}
+
+
+def test_phone_shows_all_columns_of_the_alternatives(site):
+    site.open("alternatives", (360, 780))
+    hidden = (
+        "[...document.querySelectorAll('.table-wrapper')].map(table => table.scrollWidth - table.clientWidth)"
+    )
+    assert set(site.page.run(hidden)) == {0}
+
+
+def test_picture_of_the_demo_is_legible_on_a_phone(site):
+    """The picture is 958 units wide, and its text 20 units high."""
+    site.open("demo", PHONE)
+    assert site.page.run("document.querySelector('article img').width") * 20 / 958 >= 12
+    assert site.page.run("document.documentElement.scrollWidth") <= PHONE[0]
 
 
 @SIZES
