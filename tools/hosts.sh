@@ -27,7 +27,6 @@ WHEELS="hatchling msgspec click rich h11 hpack bcrypt PyYAML cryptography uvloop
     fastapi flask gunicorn uvicorn"
 # The run "upgrade" begins with a Django site that has the totora of this commit, on Debian's Python.
 export FORMER_COMMIT=bfd4c707b
-FORMER_WHEELS="hatchling msgspec click rich h11 hpack cryptography uvloop django regex gunicorn"
 OWN_SUITE=$(. /etc/os-release && echo "$VERSION_CODENAME")
 SUITE=$OWN_SUITE FIRST_PACKAGES=$PACKAGES TEST=tests.deploy.hosts
 # tools/containers.sh sets this variable.
@@ -143,14 +142,14 @@ prepare() {
     . "$ROOT/deploy/python.sh"
     [ ! -d "$BASE" ] || compgen -G "$BASE/var/cache/apt/archives/cron_*" >/dev/null || fail "remove the outdated $CACHE"
     pins=$(pins_in <"$ROOT/requirements/dev.txt")
-    wanted=$(echo "$pins"; echo $WHEELS $FORMER_WHEELS $FORMER_COMMIT $INSTALLER $DEFAULT_VERSION)
+    wanted=$(echo "$pins"; echo $WHEELS $FORMER_COMMIT $INSTALLER $DEFAULT_VERSION)
     if [ "$wanted" != "$(cat "$CACHE/pins" 2>/dev/null)" ]; then
         rm -rf "$CACHE/pins" "$CACHE/share/wheels"
         add_default_python
         add_wheels "$CACHE/share/python/bin/python" "$pins" $WHEELS
         # The hosts have the same release of Debian as this machine, and so the same Python.
         [ -n "$WITH_DOCKER" ] ||
-            add_wheels /usr/bin/python3 "$(git -C "$ROOT" show "$FORMER_COMMIT:requirements/dev.txt" | pins_in)" $FORMER_WHEELS
+            add_wheels /usr/bin/python3 "$(git -C "$ROOT" show "$FORMER_COMMIT:requirements/dev.txt" | pins_in)" $WHEELS
         echo "$wanted" >"$CACHE/pins"
     fi
     if [ ! -d "$BASE" ]; then

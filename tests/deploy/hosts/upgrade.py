@@ -26,7 +26,7 @@ from tests.deploy.hosts.machines import (
 from tests.deploy.hosts.projects import REQUIREMENT, Django
 from tests.deploy.hosts.steps import FOR_TEST, wait_until_ready
 from tests.deploy.page import NEXT_PAGE
-from tests.machinery.pages import ROOT, block
+from tests.machinery.pages import ROOT, block, guide
 
 FORMER_REQUIREMENT: Final = "./totora-0.18.0-py3-none-any.whl[cli,speed,django]\n"
 NOTE: Final = "    note = models.TextField(null=True)\n"
@@ -222,6 +222,32 @@ def replace_host_and_add_learner(reader, load):
     expect_same_rows()
 
 
+def read_the_copy(load):
+    """Another user reads the learner's file as the page says, also after a restart, and can do nothing else."""
+    page, data = guide("read-only-copy"), "/var/lib/totora/data"
+    count = block(page, "sh", "-readonly").strip().replace("orders", "bookings")
+    expected = f"{len(load.get('/guests'))}\n"
+
+    def as_reader(command, **options):
+        return on(
+            4, "setpriv --reuid dashboard --regid dashboard --clear-groups sh", stdin=command, **options
+        )
+
+    def wait_for_all_rows():
+        eventually_in_thread(
+            "the copy has all rows", lambda: as_reader(f"{count} || true") == expected, WAIT_S, every_s=1
+        )
+
+    on(4, "useradd dashboard")
+    as_reader(count, fails=True)
+    on(4, block(page, "sh", "chgrp"))
+    wait_for_all_rows()
+    on(4, "systemctl restart web")
+    wait_for_all_rows()
+    assert "readonly" in as_reader(f"sqlite3 {data}/machine/state.sqlite 'DELETE FROM bookings'", fails=True)
+    as_reader(f"ls {data}", fails=True)
+
+
 def upgrade():
     say("upgrade: booting the hosts")
     hosts("up")
@@ -233,6 +259,7 @@ def upgrade():
     make_host_3_small(reader, load)
     deploy_with_a_pause(reader, load)
     replace_host_and_add_learner(reader, load)
+    read_the_copy(load)
     for id in *IDS, 4, DESK:
         hosts("wipe", id)
     say(f"upgrade: passed, with {len(load.acknowledged)} acknowledged writes")
