@@ -21,7 +21,7 @@ _BEFORE_NAME: Final = frozenset(
 """The tokens after which SQLite reads double quotes only as a name."""
 
 
-def redacted(sql: str) -> str:
+def redacted(sql: str, characters_max: int = SHOWN_CHARACTERS_MAX) -> str:
     """Return the beginning of a statement on one line, without comments, and with `?` in place of each literal.
 
     For example, `UPDATE users SET pin = 1234 -- Ann's` becomes `UPDATE users SET pin = ?`.
@@ -34,8 +34,8 @@ def redacted(sql: str) -> str:
             shown += " "
         end = token.end()
         shown += "?" if _may_be_value(token, previous, sql[end : end + 1]) else token[0]
-        if len(shown) > SHOWN_CHARACTERS_MAX:
-            return f"{shown[:SHOWN_CHARACTERS_MAX]}..."
+        if len(shown) > characters_max:
+            return f"{shown[:characters_max]}..."
         previous = [previous[1], token[0].lower()]
     return f"{shown}..." if len(sql) > READ_CHARACTERS_MAX else shown
 
