@@ -159,20 +159,22 @@ def _about(samples: Samples, subject: str, text: str) -> str:
 def headline(results: Results) -> str:
     """The rounded figures for the README. Each rate stands beside a less favourable case, or beside PostgreSQL's."""
     log, failover, shop = main_figures(results)
-    busy = _about(log.own, "The log", "commits {} small entries per second, with 1,024 in flight")
+    busy = _about(log.own, "The log", "commits {} small entries per second from 1,024 concurrent callers")
     single_rate = results["compare"].samples("per_s", system="totora", load=ONE_CALLER)
-    single = _about(single_rate, "A single caller", "commits {}")
+    single = _about(single_rate, "A single caller that waits for each entry", "commits {} entries per second")
 
-    own_shop = _about(shop.own, "A shop with SQLite methods", MIX)
+    own_shop = _about(shop.own, "A sample web shop, written as a class like `Library`,", MIX)
     other_shop = _about(
-        shop.others.get("psycopg", Samples()), "Replicated PostgreSQL, whose reads are weaker,", "answers {}"
+        shop.others.get("psycopg", Samples()),
+        "The same shop on replicated PostgreSQL",
+        "answers {} per second",
     )
 
     own, postgresql = _bookings(results)
     booked = _about(
         own, "SQLAlchemy", "commits {} transactions per second, each with a read, an update and an insert"
     )
-    compared = _about(postgresql, "Replicated PostgreSQL", "commits {} in the same run")
+    compared = _about(postgresql, "Replicated PostgreSQL", "commits {} per second in the same run")
 
     items = _items(
         f"{busy} {single}",
@@ -181,6 +183,7 @@ def headline(results: Results) -> str:
         _about(failover.own, "Failover", "takes {} ms after `kill -9`"),
     )
     method = (
-        "`make bench` [measures](docs/performance.md) three nodes that share a machine and sync every write:"
+        "`make bench` [measures](docs/performance.md) three nodes "
+        "that share one computer and sync every write to disk:"
     )
     return "\n\n".join([with_trial_warning(results, method), items])

@@ -91,15 +91,16 @@ def test_readme_gives_a_single_caller_beside_the_best_case():
     results = with_systems(totora=123.4, channels=4)
     results["compare"].lines.append({"system": "totora", "load": ONE_CALLER, "per_s": [1_670]})
     assert items_of(headline(results))[0] == (
-        "The log commits about 120,000 small entries per second, with 1,024 in flight. "
-        "A single caller commits about 1,700."
+        "The log commits about 120,000 small entries per second from 1,024 concurrent callers. "
+        "A single caller that waits for each entry commits about 1,700 entries per second."
     )
 
 
 def test_readme_gives_the_shop_beside_postgresql():
     assert items_of(headline(with_systems(methods=0.591, apply=0.7, psycopg=1.48)))[1] == (
-        "A shop with SQLite methods answers about 590 mixed reads and writes per second. "
-        "Replicated PostgreSQL, whose reads are weaker, answers about 1,500."
+        "A sample web shop, written as a class like `Library`, "
+        "answers about 590 mixed reads and writes per second. "
+        "The same shop on replicated PostgreSQL answers about 1,500 per second."
     )
 
 
@@ -155,7 +156,7 @@ def test_comparison_has_the_rate_of_a_connection():
     assert "SQLAlchemy | 40.0 | 150 |  |  |" in databases(results)
     assert items_of(headline(results))[2] == (
         "SQLAlchemy commits about 40 transactions per second, each with a read, an update and an insert. "
-        "Replicated PostgreSQL commits about 150 in the same run."
+        "Replicated PostgreSQL commits about 150 per second in the same run."
     )
 
 
