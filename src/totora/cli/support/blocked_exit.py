@@ -10,6 +10,7 @@ import threading
 from contextlib import suppress
 from typing import Final
 
+# `blocked_loop` loads asyncio, which `totora --help` does not need.
 lazy from .blocked_loop import print_last_message
 
 THREADS_S: Final = 2.0
@@ -33,7 +34,6 @@ def note_exit(code: int) -> None:
     if not is_limited.is_set():
         return
 
-    # `blocked_loop` is imported late, because it loads asyncio, which `totora --help` does not need.
     def leave() -> None:
         print_last_message(_MESSAGE)
         os._exit(code)

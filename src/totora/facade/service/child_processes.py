@@ -1,7 +1,7 @@
 """Passes the node of `Service.testing` on to the child processes that `multiprocessing` starts.
 
-A child finds that node through environment variables. With the start method "forkserver", which is the default on Linux
-by default, a child gets the environment that its parent had when it started its first child. So without this
+A child finds that node through environment variables. With the start method "forkserver", which is the default on
+Linux, a child gets the environment that its parent had when it started its first child. So without this
 module, a test's child could use the node of an earlier test, or the real cluster.
 """
 
