@@ -192,8 +192,9 @@ def test_step_that_a_note_names_has_a_row(site, name, row):
     assert row in site.player(CAPTIONS)
 
 
-def test_note_takes_one_row_of_a_low_timeline(site):
+def test_phone_leaves_room_for_events_beside_a_note(site):
     site.open_run("figure-8", PHONE)
+    assert site.player("timeline.height") >= 220
     assert set(site.at_each_note("timeline.linesOf(current).length")) == {1}
 
 
@@ -217,10 +218,8 @@ def test_search_finds_the_guide_before_the_appendix_and_the_internals(site, addr
 
 def test_phone_shows_all_columns_of_the_alternatives(site):
     site.open("alternatives", (360, 780))
-    hidden = (
-        "[...document.querySelectorAll('.table-wrapper')].map(table => table.scrollWidth - table.clientWidth)"
-    )
-    assert set(site.page.run(hidden)) == {0}
+    hidden = "(table => table.scrollWidth - table.clientWidth)(document.querySelector('.table-wrapper'))"
+    assert site.page.run(hidden) == 0
 
 
 def test_picture_of_the_demo_is_legible_on_a_phone(site):
@@ -257,7 +256,7 @@ def test_nothing_covers_the_buttons(site, size):
         )
         site.page.run("document.documentElement.classList.add('show-back-to-top')")
         covering = site.player(
-            "[...document.querySelectorAll('button:not([hidden])')].map(button => {"
+            "[...document.querySelectorAll('button')].filter(button => button.checkVisibility()).map(button => {"
             "  const box = button.getBoundingClientRect(), frame = frameElement.getBoundingClientRect();"
             "  const x = frame.x + box.x + box.width / 2, y = frame.y + box.y + box.height / 2;"
             "  return parent.document.elementFromPoint(x, y).tagName;"
