@@ -238,8 +238,8 @@ def test_every_api_rejects_invalid_list(id: int, nodes: dict[int, Address]) -> N
 
 def test_entry_type_that_cannot_be_encoded_is_refused() -> None:
     with pytest.raises(ConfigurationError) as raised:
-        Node(1, {1: HERE}, entry_type=Node, data_dir=":memory:")
-    assert str(raised.value) == f"entry_type {Node!r} is not supported by msgspec"
+        Node(1, {1: HERE}, entry_type=RaftNode, data_dir=":memory:")
+    assert str(raised.value) == f"entry_type {RaftNode!r} is not supported by msgspec"
     with pytest.raises(ConfigurationError) as raised:
         Node(1, {1: HERE}, entry_type=list[Node[str]], data_dir=":memory:")
     assert str(raised.value).startswith(f"entry_type {list[Node[str]]!r} is not supported by msgspec: ")
