@@ -31,6 +31,9 @@ from ..supervision.supervisor import Supervisor
 from .optional_parts import Admitting, Executing, Migrations
 lazy from ..stored.file_checker import FileChecker
 
+# `dataclass` would complete the lazy import if an annotation named it directly.
+type _FileChecker = FileChecker
+
 type ConfirmRead = Callable[[float | None, Callable[[LogIndex | RaftError], None]], None]
 """Asks a majority to confirm the leader. It gets a timeout in seconds, and a callback for the leader's commit index."""
 
@@ -102,7 +105,7 @@ class MachineParts:
     releases: PeerReleases | None = None
     migrations: Migrations | None = None
     peer_executors: PeerExecutors | None = None
-    file_checker: FileChecker | None = None
+    file_checker: _FileChecker | None = None
     steps: StepTaker | None = None
     replay_applier: type[Applier] = Applier
 

@@ -13,6 +13,10 @@ lazy from .in_memory import SIDE as IN_MEMORY
 lazy from .machine_parts import MachineParts, Site
 lazy from .on_disk import SIDE as ON_DISK
 
+# `dataclass` would complete the lazy imports if an annotation named them directly.
+type _RestoreOf[LocalT] = Callable[[LocalT], Restore]
+type _Build[LocalT] = Callable[[LocalT, Site], MachineParts]
+
 
 @dataclass(frozen=True)
 class NodeSide[LocalT: LocalMachine]:
@@ -26,8 +30,8 @@ class NodeSide[LocalT: LocalMachine]:
     """
 
     local_kind: type[LocalT]
-    restore_of: Callable[[LocalT], Restore]
-    build: Callable[[LocalT, Site], MachineParts]
+    restore_of: _RestoreOf[LocalT]
+    build: _Build[LocalT]
     check: Callable[[object, object | None, Settings], None] = lambda *_: None
 
 
