@@ -6,6 +6,7 @@ import hmac
 import json
 import sys
 from base64 import b64decode
+from importlib.util import module_from_spec
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -423,10 +424,13 @@ def test_bcrypt_needs_a_valid_cost_and_its_package(monkeypatch):
             passwords.Passwords(cost)
     stored = run(passwords.Passwords(4).hash("x"))
     monkeypatch.setitem(sys.modules, "bcrypt", None)
+    # The lazy import in `passwords` has already found the package, so the test needs a new copy of that module.
+    without_bcrypt = module_from_spec(passwords.__spec__)
+    passwords.__spec__.loader.exec_module(without_bcrypt)
     with pytest.raises(ConfigurationError, match="its extra `etcd`"):
-        passwords.Passwords(4)
+        without_bcrypt.Passwords(4)
     with pytest.raises(EtcdError, match="its extra `etcd`"):
-        run(passwords.Passwords().check("x", stored))
+        run(without_bcrypt.Passwords().check("x", stored))
 
 
 @pytest.mark.slow
