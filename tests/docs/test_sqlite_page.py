@@ -30,6 +30,8 @@ from totora.sim import Cluster
 pytestmark = pytest.mark.slow
 
 PAGE = guide("sqlite")
+METHODS_REFERENCE = (ROOT / "docs/reference/sqlite-machine.md").read_text()
+CONNECTIONS_REFERENCE = (ROOT / "docs/reference/connections.md").read_text()
 STORE = block(PAGE, "python", "class Library").partition("\nwith service.testing")[0]
 TABLES = re.search(r'tables = "(.*)"', STORE)[1]
 WITH_PRICE = patched(STORE, block(PAGE, "diff", "migrations"))
@@ -281,15 +283,18 @@ while not confirmations():
 def test_rows_are_corrected_after_a_switch_from_the_base_class(project, tmp_path):
     commands = block(PAGE, "sh", "totora sql")
     base = STORE.replace("from totora import ", "import totora\nfrom totora import ")
-    project.deploy(base.replace("(SqlDatabase)", f"({inline('totora.SqliteMachine')})"))
+    project.deploy(
+        base.replace("(SqlDatabase)", f"({inline('totora.SqliteMachine', CONNECTIONS_REFERENCE)})")
+    )
     project.run(f"{CALL} add ' Emma '")
     assert project.attempt(commands)[0] != 0
-    project.run(f"{inline('totora export')} plain.db")
+    project.run(f"{inline('totora export', CONNECTIONS_REFERENCE)} plain.db")
     with closing(sqlite3.connect(tmp_path / "plain.db")) as db:
         assert db.execute("SELECT title FROM books").fetchall() == [(" Emma ",)]
 
-    reference = (ROOT / "docs/reference/connections.md").read_text()
-    project.deploy(STORE.replace("class Library(SqlDatabase)", inline("SqlDatabase, since=2", reference)))
+    project.deploy(
+        STORE.replace("class Library(SqlDatabase)", inline("SqlDatabase, since=2", CONNECTIONS_REFERENCE))
+    )
     project.run("totora finalize --timeout 60")
     assert "Emma" in project.run(commands)
     assert project.titles() == ["Emma"]
@@ -369,7 +374,7 @@ with service.testing():
     print(library.titles.wait())
 """)
     project.deploy(re.sub(" +tables = .*\n", "", STORE))
-    project.run(f"export DATABASE_URL={inline('sqlite+totora')}")
+    project.run(f"export DATABASE_URL={inline('///store', CONNECTIONS_REFERENCE)}")
     project.run(
         f"totora sql --objects store:service --timeout 60 'SELECT 1' && alembic upgrade head && {CALL} add Emma"
     )
@@ -392,6 +397,6 @@ def test_simulator_plays_a_deploy(load, monkeypatch):
     old, new = load(), load(STORE.replace("title: str)", "title: str, note: str | None = None)"))
     monkeypatch.setitem(sys.modules, "old", old)
     monkeypatch.setitem(sys.modules, "new", new)
-    example = block(PAGE, "py", "cluster.restart")
+    example = block(METHODS_REFERENCE, "py", "cluster.restart")
     assert '"Sanditon")' in example
     exec(example.replace('"Sanditon")', '"Sanditon", "unfinished")'), {})  # noqa: S102
