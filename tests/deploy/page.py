@@ -10,6 +10,7 @@ PAGE: Final = guide("deployment")
 NEXT_PAGE: Final = guide("running-a-site")
 REFERENCE: Final = (ROOT / "docs/reference/deployment.md").read_text()
 BACKUP: Final = guide("backup")
+BACKUP_REFERENCE: Final = (ROOT / "docs/reference/backups.md").read_text()
 ON_HOSTS: Final = BACKUP.partition("\n## With the deployment scripts\n")[2]
 """The steps of a restore and a recovery with the scripts. The page has the plain commands before them."""
 DEPLOY: Final = ROOT / "deploy"

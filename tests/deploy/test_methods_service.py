@@ -13,7 +13,7 @@ import pytest
 import yaml
 
 from support.ports import free_addresses
-from tests.deploy.page import BACKUP, DEPLOY, NEXT_PAGE, ON_HOSTS, PAGE
+from tests.deploy.page import BACKUP, BACKUP_REFERENCE, DEPLOY, NEXT_PAGE, ON_HOSTS, PAGE
 from tests.deploy.running_hosts import RunningHosts
 from tests.machinery.hosts import IDS
 from tests.machinery.pages import block, guide
@@ -176,7 +176,7 @@ def test_one_node_recovers_after_the_loss_of_the_majority(site):
     site.on(1, block(ON_HOSTS, "sh", "before-recovery"))
     for id in 2, 3:
         site.on(id, block(ON_HOSTS, "sh", "old-cluster"))
-    site.finish_restore(inline(ON_HOSTS, "finalize"))
+    site.finish_restore(inline(BACKUP_REFERENCE, "finalize"))
     assert site.titles() == expected
 
 
@@ -184,7 +184,7 @@ def test_database_is_restored_without_its_log(site):
     expected = site.settled_titles()
     for id in IDS:
         site.on(id, block(ON_HOSTS, "sh", "before-restore").replace("before-restore-$(date +%s)", "old"))
-    check = block(BACKUP, "sh", "PYTHONPATH") + block(BACKUP, "sh", "state.sqlite").strip()
+    check = block(BACKUP, "sh", "PYTHONPATH") + block(BACKUP_REFERENCE, "sh", "state.sqlite").strip()
     check = check.replace("old/", "/var/lib/totora/old/").replace(
         "--data data", "--data /var/lib/totora/data"
     )
