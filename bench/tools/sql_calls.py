@@ -15,7 +15,6 @@ To count another version, put its `src` on PYTHONPATH.
 
 import json
 import os
-import sys
 import tempfile
 from collections import Counter
 from collections.abc import Callable, Generator
@@ -24,8 +23,10 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from itertools import count
 from pathlib import Path
+from sys import monitoring
 from types import CodeType, SimpleNamespace
 from typing import Any, Final, NamedTuple
+from unittest.mock import patch
 
 import totora
 from bench.harness.options import argument_parser
@@ -34,6 +35,7 @@ from bench.systems.web.servers import forget_deployment
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from totora import Node, NodeStatus, Service, SqlDatabase, SqliteMachine
+from totora.state.replica.saving import checkpoints
 
 __all__ = ["main"]
 
@@ -133,7 +135,6 @@ JOBS: Final = {
 @contextmanager
 def _counting() -> Generator[Counter[str]]:
     """Count how often any thread starts or resumes each function of totora. The result is complete after the block."""
-    monitoring: Any = vars(sys)["monitoring"]
     tool, events = monitoring.PROFILER_ID, (monitoring.events.PY_START, monitoring.events.PY_RESUME)
     calls, found = list[CodeType](), Counter[str]()
 
@@ -161,6 +162,8 @@ def count_calls(job: Job) -> Counter[str]:
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         stack.enter_context(time.installed())
+        # On a busy machine, a periodic comparison of the nodes' states could otherwise fall into the count.
+        stack.enter_context(patch.object(checkpoints, "INTERVAL_NS", 3600 * 10**9))
         program = job.program()
         nodes = [
             stack.enter_context(Node(id, addresses, machine=program.machine(), data_dir=folder / str(id)))
