@@ -39,6 +39,7 @@ LIMITS = {
     "totora.state.execution.usage:CLIENTS_MAX": "_Period.clients _Period.names",
     "totora.state.replica.evidence.reports:VIEWS_MAX": "Reports.views StateReport.views",
     "totora.sqlite.connections.leader.turns:ENDED_MAX": "totora.sqlite.connections.steps.Reply Turns._ended",
+    "totora.sqlite.methods.holds:NAMED_MAX": "totora.sqlite.methods.holds.Hold Holds.named",
     # These have an item for each term in the log, so they shrink with it.
     "totora.raft.core.log:RaftLog.compact": "RaftLog._starts RaftLog._terms Recovered.runs Extent.runs",
     "resource:RLIMIT_NOFILE": "totora.raft.system.forking._kept",

@@ -25,7 +25,7 @@ class Hold:
 
     call: the session and the sequence number of its command, or for a migration the version that it leads to.
     name: what it is, such as "a transaction" or "the method Shop.restock".
-    origin: the sender of its command, as in `Proposed.key`. It is None for a migration.
+    origin: the sender of its command, as in `Proposed.key`. It is None for a migration, and after the end.
     process: the process that has begun a transaction, in its own words. It is empty until its first statement.
     statement: its latest statement, still with all literals.
     termination: who has terminated it, as in "was terminated by ann", or "" if nobody has.
@@ -46,7 +46,7 @@ class Hold:
     def __init__(self, call: Call | int, name: str, origin: object) -> None:
         self.call: Final = call
         self.name: Final = name
-        self.origin: Final = origin
+        self.origin = origin
         self.is_open = True
 
     def terminate(self, operator: str) -> None:
@@ -94,14 +94,19 @@ class Holds:
         A call runs again if its entry could not be appended. It then keeps its ID, and stays terminated if it was.
         """
         self.end_call()
-        hold = self.of_call = self._again(call) or Hold(call, name, origin)
+        hold = self._again(call) or Hold(call, name, origin)
+        hold.origin = origin
+        self.of_call = hold
         return hold
 
     def end_call(self) -> None:
-        """Forget the latest transaction or method, and its statement, which may be large."""
+        """Forget the latest transaction or method.
+
+        `named` may still keep it, so release its statement, which may be large, and its client's connection.
+        """
         hold, self.of_call = self.of_call, None
         if hold is not None:
-            hold.statement = ""
+            hold.statement, hold.origin = "", None
 
     def begin_migration(self, version: int) -> Hold:
         """Record that a migration takes the lock. It keeps its ID between the leader's trial and its real run."""
