@@ -100,7 +100,7 @@ def _copy(value: Any) -> Any:
     if kind in (list, tuple, set, frozenset):
         return kind(value) if _are_constant(map(type, value)) else kind(map(_copy, value))
     if kind is frozendict:
-        return kind(_copy(dict(value)))
+        return frozendict(_copy(dict(value)))
     if kind is deque:
         return deque(map(_copy, value), value.maxlen)
     if issubclass(kind, Enum):
