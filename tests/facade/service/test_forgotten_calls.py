@@ -427,7 +427,7 @@ def pending_methods(kind):
         name
         for name, member in inspect.getmembers(kind, inspect.isfunction)
         if not name.startswith("_")
-        and (inspect.iscoroutinefunction(member) or "Future" in member.__annotations__["return"])
+        and (inspect.iscoroutinefunction(member) or "Future" in str(member.__annotations__["return"]))
     ]
 
 
@@ -662,4 +662,4 @@ def test_override_of_propose_runs_once_in_a_thread():
 
 def test_checked_method_has_its_annotations():
     node = Node(1, free_addresses(1), entry_type=str, data_dir=":memory:")
-    assert node.stop.__annotations__ == Node.stop.__annotations__ == {"return": "None"}
+    assert node.stop.__annotations__ == Node.stop.__annotations__ == {"return": None}

@@ -247,8 +247,8 @@ def test_entry_type_that_cannot_be_encoded_is_refused() -> None:
 
 def test_value_type_that_cannot_be_encoded_is_refused() -> None:
     with pytest.raises(ConfigurationError) as raised:
-        Dict(Node)
-    assert str(raised.value) == f"value type {Node!r} is not supported by msgspec"
+        Dict(RaftNode)
+    assert str(raised.value) == f"value type {RaftNode!r} is not supported by msgspec"
 
 
 # -- safety ----------------------------------------------------------------------------------------
