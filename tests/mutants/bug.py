@@ -105,8 +105,14 @@ def _compile(source: str, name: str) -> CodeType:
     module = ast.parse(source)
     (function,) = module.body
     function.body = [ast.With([ast.withitem(ast.Name(_WATCH, ast.Load()))], function.body)]
-    constants = compile(ast.fix_missing_locations(module), f"<{name}>", "exec").co_consts
-    return next(each for each in constants if isinstance(each, CodeType) and each.co_name == function.name)
+    code = compile(ast.fix_missing_locations(module), f"<{name}>", "exec")
+    if function.type_params:  # Python defines such a function within a scope for these parameters.
+        code = _inner(code, f"<generic parameters of {function.name}>")
+    return _inner(code, function.name)
+
+
+def _inner(code: CodeType, name: str) -> CodeType:
+    return next(each for each in code.co_consts if isinstance(each, CodeType) and each.co_name == name)
 
 
 def _unwrap(function: Any) -> FunctionType:
