@@ -360,7 +360,7 @@ def test_service_forgets_a_query_whose_caller_has_left(served, how, monkeypatch)
                     patch.setattr(Portal, "submit", refuse_relay)
                 await ask_and_leave()
                 break
-        queries = service._client._own_io._link._requests.queries
+        queries = service._client._own_io.link._requests.queries
         await eventually("the client forgets it", lambda: not queries.requests)
         await eventually("the node forgets it", lambda: not probe.applier(service._test_node).calls.count)
 
