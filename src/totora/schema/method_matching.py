@@ -33,6 +33,10 @@ class MethodMatching(Matching):
     def _sources(self, own: Record, other: Record) -> list[Field | None]:
         """Also take a parameter, or an item of a named tuple, for renamed if it has another name at the same place."""
         found = super()._sources(own, other)
+        # If a result has also gained or lost an item, a place proves nothing. For example, `(nights)` may have become
+        # `(days, floor)` or `(floor, days)`.
+        if self._purpose is Purpose.RESULT and len(own.fields) != len(other.fields):
+            return found
         # A mark states that a field is new or gone, so it was not renamed.
         removed = dict((*own.removed, *other.removed))
         for position, (written, read) in enumerate(zip(own.fields, other.fields, strict=False)):

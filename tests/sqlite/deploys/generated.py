@@ -9,8 +9,14 @@ from tests.sqlite.deploys.edits import ADDITIONS, ALL_RESULTS, SAME_ENCODING
 from tests.sqlite.deploys.site import deploy_and_go_back, run
 
 EDITS = ADDITIONS | SAME_ENCODING
-EXCLUSIVE = {"dict to TypedDict": "dict to dataclass"}
-"""Both replace the same annotation."""
+EXCLUSIVE = {
+    # Both replace the same annotation.
+    "dict to TypedDict": "dict to dataclass",
+    # Together they hide which item was renamed, so calls are refused.
+    "first item of a named tuple": "renamed item of a named tuple",
+    "last item of a named tuple": "renamed item of a named tuple",
+}
+"""The edits that are left out if a seed also has a certain other edit."""
 
 
 def edits_of(seed):

@@ -37,6 +37,10 @@ MISREAD = {
     "UUID and date": (("UUID", "UUID(CODE)"), ("date", "date(2027, 1, 1)")),
     "dict without the field": (("dict[str, int]", "dict(euros=12)"), ("Total", "Total(1250)")),
     "longer named tuple": (("Span", "Span(3, 5)"), ("tuple[int]", "(3,)")),
+    "item before a renamed item": (
+        ("NamedTuple('Visit', [('floor', int), ('days', int)])", "(9, 3)"),
+        ("NamedTuple('Visit', [('nights', int)])", "(3,)"),
+    ),
     "unknown literal": (("Literal['a', 'b']", "'b'"), ("Literal['a']", "'a'")),
     "fraction": (("float", "12.5"), ("int", "12")),
     "None": (("Total | None", "None"), ("Total", "Total(1)")),
