@@ -100,7 +100,8 @@ def _copy(value: Any) -> Any:
     if kind in (list, tuple, set, frozenset):
         return kind(value) if _are_constant(map(type, value)) else kind(map(_copy, value))
     if kind is frozendict:
-        return frozendict(_copy(dict(value)))
+        # basedpyright's stub of `frozendict` wrongly declares an `__init__` without parameters.
+        return frozendict(_copy(dict(value)))  # pyright: ignore[reportCallIssue]
     if kind is deque:
         return deque(map(_copy, value), value.maxlen)
     if issubclass(kind, Enum):
