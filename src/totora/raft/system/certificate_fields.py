@@ -3,11 +3,11 @@
 The `ssl` module does that only for the certificate of the other side.
 """
 
-import calendar
 import re
 from base64 import b64decode
 from collections.abc import Iterator
 from contextlib import suppress
+from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 _PEM: Final = re.compile(rb"-----BEGIN (?:X509 |TRUSTED )?CERTIFICATE-----([^-]*)-----END")
@@ -109,7 +109,8 @@ def _seconds(tag: int, text: bytes) -> int:
     """Convert a date of a certificate to seconds since 1970. A year with two digits is from 1950 to 2049."""
     if tag == _UTC_TIME:
         text = (b"19" if text >= b"50" else b"20") + text
-    return calendar.timegm((int(text[:4]), *(int(text[at : at + 2]) for at in range(4, 14, 2))))
+    month, day, hour, minute, second = (int(text[at : at + 2]) for at in range(4, 14, 2))
+    return int(datetime(int(text[:4]), month, day, hour, minute, second, tzinfo=UTC).timestamp())
 
 
 def _common_name(subject: bytes) -> str:

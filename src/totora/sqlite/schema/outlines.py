@@ -14,7 +14,7 @@ from collections.abc import Container, Iterator
 from itertools import takewhile
 from typing import Final
 
-from .sql_text import spaced_tokens_of
+from .sql_text import NAME_CHARACTER, spaced_tokens_of
 
 type _Item = str | list[_Item]
 """A token with any space before it, or the items within a pair of parentheses."""
@@ -35,7 +35,7 @@ _CONSTRAINTS: Final = _TABLE_CONSTRAINTS | {
     "as",
 }
 
-_NAME: Final = r"""(?: (?!\d)[\w$\x80-\U0010ffff]+ | (?:"[^"]*")+ | (?:`[^`]*`)+ | \[[^\]]*\] )"""
+_NAME: Final = rf"""(?: (?!\d){NAME_CHARACTER}+ | (?:"[^"]*")+ | (?:`[^`]*`)+ | \[[^\]]*\] )"""
 _COLUMN: Final = re.compile(rf"(?: {_NAME} \ \.\ )* (?: \* | {_NAME} (?: \ {_NAME} )? )", re.VERBOSE)
 """Matches the words of a star, or of a column with an optional alias that lacks AS."""
 
