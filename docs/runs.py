@@ -398,7 +398,7 @@ def stale_leader(cluster: Cluster, story: Story) -> None:
     )
     story.note(
         f"The connection works again. Node {old} learned of the later term, and asked the new leader. "
-        "Now the client gets the right answer, 'milk'."
+        f"Node {new} answered with entry {milk}, which is 'milk'."
     )
 
 

@@ -1,7 +1,9 @@
-"""The age of a leadership and the rate of entries, which the live page shows, in simulated time."""
+"""The age of a leadership, the plots and the warnings that the live page shows, in simulated time."""
 
 import pytest
 
+from totora import Unavailable
+from totora.raft.client.diagnosis import diagnose
 from totora.sim import Cluster
 
 
@@ -30,3 +32,41 @@ def test_first_fraction_of_a_second_does_not_inflate_the_rate():
         cluster.advance(0.75).start().advance(3)
         history = cluster.world.hosts[1].running.history()
         assert max(second.entries_per_s for second in history) == pytest.approx(cluster.status(1).last_index)
+
+
+def test_restart_does_not_count_stored_entries_as_new():
+    with Cluster(3, seed=1) as cluster:
+        leader = cluster.start().leader()
+        for number in range(20):
+            cluster.propose(str(number), at=leader)
+        follower = min(cluster.settle().others(leader))
+        cluster.kill(follower).start(follower).advance(3)
+        assert cluster.status(follower).commit_index > 20
+        assert {second.entries_per_s for second in cluster.host(follower).running.history()} == {0}
+
+
+@pytest.mark.parametrize("writes_before", range(1, 5))
+def test_every_stall_of_the_disk_is_recorded(writes_before):
+    with Cluster(1, seed=1) as cluster:
+        host = cluster.start().advance(2).host(1)
+        host.writer.delay_ns = 100_000, 100_000
+        for number in range(writes_before):
+            cluster.propose(str(number))
+        host.writer.stall()
+        cluster.spawn(lambda node: node.propose("stalled"))
+        cluster.advance(0.3)
+        host.writer.resume()
+        cluster.advance(2)
+        history = host.running.history()
+        assert max(second.write_s or 0 for second in history) >= 0.29
+        assert max(second.commit_s or 0 for second in history) >= 0.29
+
+
+@pytest.mark.parametrize("fault", ["kill", "pause"])
+def test_loss_of_two_voters_is_reported_as_no_quorum(fault):
+    with Cluster(3, seed=1) as cluster:
+        leader = cluster.start().leader()
+        lost = cluster.settle().others(leader)
+        getattr(cluster, fault)(*lost).advance(5)
+        found = dict.fromkeys(lost, Unavailable("no answer")) | {leader: cluster.status(leader)}
+        assert "\n".join(diagnose(found)).count("no quorum: 1 of 3 voters") == 1

@@ -37,11 +37,7 @@ def values(monitor: Monitor) -> dict[str, float]:
     }
 
 
-def test_metrics_count_operations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(
-        "totora.raft.node.health.measures.PAUSE_NS", 0
-    )  # All writes could fit between two samples.
-
+def test_metrics_count_operations(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with cluster(3, tmp_path, Settings(**TIMEOUTS)) as members:
             for _, counter in members:

@@ -124,6 +124,21 @@ def show_changed_state(page, changes):
     )
 
 
+def test_idle_link_to_a_node_that_the_leader_has_dropped_does_not_count(three_nodes):
+    """Under load, the leader closes its connection to a frozen node, but that of a follower stays open."""
+    nodes, open_page = three_nodes
+    leader, _ = nodes.leader()
+    frozen = leader % 3 + 1
+    page = open_page(leader)
+    page.wait("$('nodes').textContent.split('2 of 2').length === 4")
+    statuses = f"""state.nodes.map(node => node.id === {frozen} ? {{id: node.id, error: 'frozen'}} : {{
+      ...node, peers: node.peers.map(peer => ({{...peer, linked: node.id !== {leader} || peer.id !== {frozen}}})),
+    }})"""
+    show_changed_state(page, f"{{nodes: {statuses}}}")
+    page.wait("$('nodes').textContent.includes('frozen')")
+    assert page.text("nodes").count("1 of 2") == 2
+
+
 def test_leader_that_does_not_report_its_age_is_shown_without_one(page):
     show_changed_state(page, "{leader_since_s: null}")
     page.wait("$('summary').textContent.startsWith('in term')")

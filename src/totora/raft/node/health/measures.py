@@ -5,7 +5,7 @@ from collections import Counter, deque
 from typing import Any, Final, NamedTuple
 
 from ....ports import Clock
-from ....types import FAR_NS, LogIndex, NodeId, Term
+from ....types import LogIndex, NodeId, Term
 
 BOUNDS_S: Final = (
     0.0001,
@@ -26,9 +26,6 @@ BOUNDS_S: Final = (
     10.0,
 )
 """Upper bounds of the buckets of a histogram, in seconds."""
-
-PAUSE_NS: Final = 10_000_000
-"""The pause between two measurements of a write's duration, so that measuring costs almost nothing under load."""
 
 EVENTS_MAX: Final = 200
 """The number of recent log events that a node keeps in memory."""
@@ -91,13 +88,9 @@ class Measures:
         self._leader_lost_ns = clock.now_ns()
         self._leader: NodeId | None = None
         self._leader_term: Term = 0
-        self.next_ns = 0
-        """The time from which the duration of another write of the log may be measured."""
-        self.write_ns = 0
-        """When the measured write began, or 0 if the current write is not measured."""
-        self.commit_index: LogIndex = FAR_NS
-        """The entry whose time until its commit is being measured, or FAR_NS if there is none."""
-        self._commit_ns = 0
+        self._write_ns = 0
+        self.uncommitted = deque[tuple[LogIndex, int]]()
+        """The last entry and the start time of each write of this leader whose entries are not all committed."""
 
     @property
     def leader_age_s(self) -> float:
@@ -109,24 +102,25 @@ class Measures:
         """For how many seconds this node has known no leader, or 0 if it knows one."""
         return 0.0 if self._has_leader else (self._clock.now_ns() - self._leader_lost_ns) / 1e9
 
-    def begin_write(self, now_ns: int, last_index: LogIndex, *, leads: bool) -> None:
-        """Measure a write, and on a leader also the commit of its last entry. One commit is measured at a time."""
-        self.write_ns, self.next_ns = now_ns, now_ns + PAUSE_NS
-        if leads and self.commit_index == FAR_NS:
-            self.commit_index, self._commit_ns = last_index, self.write_ns
+    def begin_write(self, now_ns: int, awaited_index: LogIndex | None) -> None:
+        """Begin to measure a write. `awaited_index` is the last entry if this node leads and has not committed it."""
+        self._write_ns = now_ns
+        if awaited_index is not None:
+            self.uncommitted.append((awaited_index, now_ns))
 
     def end_write(self) -> None:
-        self.writes.add((self._clock.now_ns() - self.write_ns) / 1e9)
-        self.write_ns = 0
+        self.writes.add((self._clock.now_ns() - self._write_ns) / 1e9)
 
-    def end_commit(self) -> None:
-        self.commits.add((self._clock.now_ns() - self._commit_ns) / 1e9)
-        self.commit_index = FAR_NS
+    def committed(self, commit_index: LogIndex) -> None:
+        """Record the duration of each commit up to this index."""
+        while self.uncommitted and self.uncommitted[0][0] <= commit_index:
+            _, began_ns = self.uncommitted.popleft()
+            self.commits.add((self._clock.now_ns() - began_ns) / 1e9)
 
     def became(self, term: Term, leader: NodeId | None) -> None:
         """Record a change of the node's role or leader. `leader` is None if it knows none."""
-        # Stop measuring the current commit, because a new leader may replace its entries.
-        self.commit_index = FAR_NS
+        # Stop measuring the open commits, because a new leader may replace their entries.
+        self.uncommitted.clear()
         if leader is not None and (leader != self._leader or not self._has_leader):
             self.leaders_found += 1
         if leader is None and self._has_leader:
