@@ -110,7 +110,7 @@ def _bookings(results: Results) -> list[Samples]:
 def databases(results: Results) -> str:
     """The table that compares totora with other databases."""
     shop = main_figures(results).sqlite_shop
-    rivals = [shop.others.get(name) for name in ("psycopg", "rqlite", "dqlite")]
+    rivals = [shop.others.get(name) for name in ("psycopg", "dqlite", "rqlite")]
     rows = {
         "reads and writes of a shop, with SQLite methods": [shop.own, *rivals],
         "small transactions through SQLAlchemy": [*_bookings(results), None, None],
@@ -120,9 +120,14 @@ def databases(results: Results) -> str:
     ]
     if any(pages):
         rows["Django pages of 20 reads and 10 % writing requests, with local reads"] = [*pages, None, None]
+    # rqlite is optional, because neither Debian nor conda-forge has a package of it.
+    names = ["totora", "PostgreSQL", "dqlite", *(["rqlite"] if "rqlite" in shop.others else [])]
     rates_table = table(
-        ["per second", "totora", "PostgreSQL", "rqlite", "dqlite"],
-        [[title, *(each.median if each else "" for each in rates)] for title, rates in rows.items()],
+        ["per second", *names],
+        [
+            [title, *(each.median if each else "" for each in rates[: len(names)])]
+            for title, rates in rows.items()
+        ],
     )
     note = (
         "PostgreSQL is replicated too, with weaker reads and isolation. dqlite also has weaker reads. "

@@ -27,8 +27,8 @@ def test_pages_have_the_rate_of_each_system():
     results = results_of(Case(lines=lines))
     assert "| totora, transactional classes | 9.00 | 1.00 |" in shop(results)
     assert "| rqlite, linearizable reads | 4.00 | 6.00 |" in sqlite_shop(results)
-    assert "| totora | PostgreSQL | rqlite | dqlite |" in databases(results)
-    assert "SQLite methods | 2.00 | 4.00 | 6.00 | 5.00 |" in databases(results)
+    assert "| totora | PostgreSQL | dqlite | rqlite |" in databases(results)
+    assert "SQLite methods | 2.00 | 4.00 | 5.00 | 6.00 |" in databases(results)
     sentences = " ".join(opening(results).split())
     assert "4.00 with psycopg, rqlite answers 6.00 and dqlite answers 5.00 with weaker reads." in sentences
     assert "answers 2.00 mixed reads and writes per second." in sentences
