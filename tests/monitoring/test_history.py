@@ -62,6 +62,15 @@ def test_every_stall_of_the_disk_is_recorded(writes_before):
         assert max(second.commit_s or 0 for second in history) >= 0.29
 
 
+def test_working_leader_disproves_a_lack_of_a_quorum():
+    with Cluster(3, seed=1) as cluster:
+        leader = cluster.start().leader()
+        silent, cut_off = sorted(cluster.settle().others(leader))
+        cluster.cut(leader, cut_off).advance(5)
+        found = {id: cluster.status(id) for id in (leader, cut_off)} | {silent: Unavailable("no answer")}
+        assert "voters answer" not in "\n".join(diagnose(found))
+
+
 @pytest.mark.parametrize("fault", ["kill", "pause"])
 def test_loss_of_two_voters_is_reported_as_no_quorum(fault):
     with Cluster(3, seed=1) as cluster:

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from typing import Final
 
-from ...reasons import Explanation, Reason
+from ...reasons import ABSENCES, Explanation, Reason
 from ...types import BEHIND, NodeId, format_address
 from ...version_numbers import program_of
 from ..core.configuration import Member
@@ -113,7 +113,7 @@ def _obstacles(
         remedy = f": start {' and '.join(silent)}, or check the network" if silent else ""
         yield f"a new cluster needs all listed nodes{remedy}"
     if refused := sorted(unlinked & refusals.keys()):
-        outcome = "has failed" if refusals[refused[0]].means(Reason.NOT_IN_DNS) else "was refused"
+        outcome = "has failed" if refusals[refused[0]].reason in ABSENCES else "was refused"
         yield f"a connection to node {refused[0]} {outcome}: {refusals[refused[0]].text}"
 
 
