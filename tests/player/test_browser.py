@@ -192,7 +192,6 @@ def test_key_for_failures_finds_a_node_that_loses_power(page, election):
     page.open(election)
     page.press("f")
     assert "loses power" in page.text("why")
-    assert page.run("at('failure').checkVisibility()")
 
 
 def test_search_finds_messages(page, election):

@@ -130,7 +130,7 @@ at('title').textContent = document.title;
 at('routine').checked = run.routine;
 at('election').disabled = run.next(-1, 1, isElection) < 0;
 at('note').hidden = !run.kinds.includes(NOTE);
-at('failure').hidden = run.next(-1, 1, isFailure) < 0;
+at('failure').hidden = !run.kinds.includes(FAILURE);
 document.body.classList.toggle('embedded', self !== top);
 document.body.style.setProperty('--nodes', run.ids.length);
 timeline.layout();
