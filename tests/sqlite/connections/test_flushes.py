@@ -246,6 +246,15 @@ def test_asynchronous_flush_has_the_effect_that_it_has_with_a_file(engines, name
     assert run(flush()) == (outcome_at(engines[0], CASES[name])[0], outcome_at(engines[1], CASES[name])[1])
 
 
+def test_flush_that_begins_its_transaction_joins_its_rows(engines):
+    statements = []
+    with Session(engines[1]) as session:
+        event.listen(session.connection(), "before_cursor_execute", lambda *call: statements.append(call[2]))
+        session.add_all(map(numbered(Plain), range(50)))
+        session.flush()
+    assert len(statements) == 1
+
+
 def test_each_object_gets_its_own_random_default(engines):
     (objects, rows), _ = outcome_at(engines[1], adding(numbered(Drawn), 30))
     assert [(each["id"], each["text"], each["token"]) for each in objects] == rows["drawn"]
