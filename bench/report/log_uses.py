@@ -43,6 +43,8 @@ def log_uses(results: Results) -> str:
         first, second = (samples("per_s", *use) for use in uses)
         # If only one of the loads has failed in a round, the later rounds would be paired wrongly.
         if first and len(first) == len(second):
-            sentences.append(text.format(first.relative_to(second)))
+            ratio = first.relative_to(second)
+            # The word "varies" does not fit into a sentence, so such a ratio has only its range.
+            sentences.append(text.format(ratio.median if ratio.varies else ratio))
     parts = table(["use", "entries or calls per second", "p50, ms"], rows), paragraph(" ".join(sentences))
     return "\n\n".join(filter(None, parts))

@@ -153,7 +153,7 @@ def test_comparison_has_the_rate_of_a_connection():
     rates = {"connection": 40, "methods": 300, "PostgreSQL": 150}
     lines = [{"system": name, "call": "book", "per_s": [rate]} for name, rate in rates.items()]
     results.cases["tickets"] = Case(lines=lines)
-    assert "SQLAlchemy | 40.0 | 150 |  |  |" in databases(results)
+    assert "SQLAlchemy | 40.0 | 150 |  |\n" in databases(results)
     assert items_of(headline(results))[2] == (
         "SQLAlchemy commits about 40 transactions per second, each with a read, an update and an insert. "
         "Replicated PostgreSQL commits about 150 per second in the same run."
