@@ -198,6 +198,12 @@ class _End:
         for _ in range(blocked):
             self._schedule()
 
+    def widened(self) -> None:
+        """Send the data that waits for a narrow link at once, now that the link has no speed limit any more."""
+        self._arrives_ns = self._network.loop.now_ns
+        for _ in self._in_flight:
+            self._schedule()
+
     def take(self, item: _Item) -> None:
         """Receive an item from the other end."""
         if self.gone:
@@ -373,9 +379,14 @@ class VirtualNetwork:
     def restore(self, source: str, target: str) -> None:
         """Reset the delay, the losses and the speed of this link to its usual values. A cut remains."""
         link, default = self.link(source, target), self._defaults.get((source, target), Link())
+        is_widened = link.bytes_per_s is not None and default.bytes_per_s is None
         link.delay_ns, link.bytes_per_s = default.delay_ns, default.bytes_per_s
         link.loss, link.doubled, link.mtu_bytes = default.loss, default.doubled, default.mtu_bytes
         link.drops_fragments = default.drops_fragments
+        if is_widened:
+            for end in self._ends:
+                if (end.host, end.peer_host) == (source, target):
+                    end.widened()
 
     def cut(self, source: str, target: str) -> None:
         """Let nothing pass from `source` to `target` until `heal`."""
