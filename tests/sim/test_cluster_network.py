@@ -118,3 +118,19 @@ def test_datagrams_arrive_twice() -> None:
 def test_link_requires_two_nodes() -> None:
     with Cluster(3, seed=5) as cluster, pytest.raises(ScriptError, match="no link from node 1 to itself"):
         cluster.start().hold(1, 1)
+
+
+def test_backlog_of_a_narrow_link_arrives_soon_after_the_link_is_restored() -> None:
+    """At the narrow link's speed, the entry would need 100 seconds."""
+    with Cluster(3, seed=5, settings=TCP) as cluster:
+        leader = cluster.start().leader()
+        follower = min(cluster.others(leader))
+        network, ends = (
+            cluster.settle().world.network,
+            (cluster.host(leader).name, cluster.host(follower).name),
+        )
+        network.link(*ends).bytes_per_s = 200
+        cluster.propose(entry := "x" * 20_000, at=leader)
+        assert cluster.advance(0.1).values(follower) == []
+        network.restore(*ends)
+        assert cluster.advance(0.1).values(follower) == [entry]

@@ -99,6 +99,7 @@ class _End:
         self._in_flight: deque[_Item] = deque()
         self._arrives_ns = 0
         self._blocked = 0
+        self._widenings = 0
         self._first_write: bytes | None = None
         self._delivered_bytes = 0
         self._is_stalled = False
@@ -167,10 +168,10 @@ class _End:
         if link.bytes_per_s is not None:
             when_ns += size_bytes * 1_000_000_000 // link.bytes_per_s
         self._arrives_ns = when_ns
-        self._network.loop.call_at_ns(when_ns, self._arrive)
+        self._network.loop.call_at_ns(when_ns, partial(self._arrive, self._widenings))
 
-    def _arrive(self) -> None:
-        if not self._in_flight:
+    def _arrive(self, widenings: int) -> None:
+        if not self._in_flight or widenings != self._widenings:
             return
         link = self._network.link(self.host, self.peer_host)
         if link.cut or link.held or (self._network.stalls[self.peer_host] and self._is_bulk()):
@@ -200,7 +201,9 @@ class _End:
 
     def widened(self) -> None:
         """Send the data that waits for a narrow link at once, now that the link has no speed limit any more."""
-        self._arrives_ns = self._network.loop.now_ns
+        # The earlier times of arrival become void, or they would later deliver newer data without the link's delay.
+        self._widenings += 1
+        self._arrives_ns, self._blocked = self._network.loop.now_ns, 0
         for _ in self._in_flight:
             self._schedule()
 
