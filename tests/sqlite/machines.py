@@ -6,6 +6,8 @@ import sys
 from collections import defaultdict
 from contextlib import contextmanager
 
+import msgspec
+
 from totora import SqliteMachine
 
 TABLES = "CREATE TABLE items (id INTEGER PRIMARY KEY, name UNIQUE)"
@@ -85,3 +87,10 @@ def content(machine):
     for name, data in machine.content():
         found[name] += data
     return found
+
+
+def without_stored_values(parts):
+    """Yield these parts of a snapshot as release 0.18.0 writes and reads them."""
+    for data in parts:
+        part = msgspec.msgpack.decode(data)
+        yield msgspec.msgpack.encode(part[: {"rows": 4, "end": 1}.get(part[0])])

@@ -105,10 +105,10 @@ class Move(Shop):
         with self.stopped(*ids):
             self.versions |= dict.fromkeys(ids, self.other)
 
-    def with_other_sqlite(self, *words):
+    def with_other_sqlite(self, *words, version=None):
         ended = subprocess.run(
             [*TOTORA, *map(str, words)],
-            env=with_sqlite(self.other),
+            env=with_sqlite(version or self.other),
             capture_output=True,
             text=True,
             check=False,

@@ -2,11 +2,10 @@
 
 from contextlib import closing
 
-import msgspec
 import pytest
 
 from tests.sqlite.existing import execute, export, machine_of, restore, schema_of, select
-from tests.sqlite.machines import run_all
+from tests.sqlite.machines import run_all, without_stored_values
 from totora.sqlite.saving import reading
 
 DEFINITIONS = {
@@ -74,13 +73,6 @@ def test_adoption_computes_only_the_columns_that_get_another_expression(tmp_path
     edited = 'CREATE TABLE lines (net, A GENERATED ALWAYS AS ("NET"*3) STORED, b AS (net * 5) STORED)'
     assert restore(file, machine_of(edited), "--write").exit_code == 0
     assert select(export(tmp_path / "1", tmp_path / "out.db"), "SELECT a, b FROM lines") == [(2, 5)]
-
-
-def without_stored_values(parts):
-    """Yield these parts of a snapshot as release 0.18.0 writes and reads them."""
-    for data in parts:
-        part = msgspec.msgpack.decode(data)
-        yield msgspec.msgpack.encode(part[: {"rows": 4, "end": 1}.get(part[0])])
 
 
 def test_snapshot_without_the_values_is_restored_by_computing_them(start, original):

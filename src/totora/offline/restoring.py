@@ -24,6 +24,7 @@ from ..raft.core.configuration import REMOVED_MAX, Configuration, Member
 from ..raft.core.effects import Base, HardState, Persist
 from ..raft.core.skipping import resume_index, skip
 from ..raft.core.summary import LogSummary, Snapshot
+from ..raft.storage.audit import AuditFile
 from ..raft.storage.checkpoints import CheckpointFiles, state_of
 from ..raft.storage.identity import FORMAT_VERSION, IDENTITY, LOCK, Identity, _Member, _write, _written
 from ..raft.storage.segment import named
@@ -43,11 +44,14 @@ class RestorePlan:
     """The planned restore of a backup: node `node_id` at `address` becomes the only member of a new cluster.
 
     account: the part of the backup that is restored.
+    engine: the build of SQLite that may compute the values which the backup lacks, or empty if it has no saved rows.
+        The node refuses to compute them with another build.
     """
 
     account: BackupContents
     node_id: NodeId
     address: Address
+    engine: str = ""
 
 
 def plan(
@@ -204,6 +208,8 @@ def _fill(
         # The entries are durable on the only voter, so they are committed.
         hard_state = HardState(details.term + 1, wanted.node_id)
         log.write([Persist(1, None, hard_state, first_batches, first_batches[-1].last_index)])
+    if wanted.engine:
+        AuditFile(disk).update(restore_engine=wanted.engine)
     identity = Identity(
         format=FORMAT_VERSION,
         node_id=wanted.node_id,

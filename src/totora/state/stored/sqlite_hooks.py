@@ -1,6 +1,6 @@
 """`SqliteHooks`: what a `SqliteMachine` gives its node beyond the methods of `totora.stored`."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext
 from typing import Final, NamedTuple
 
@@ -47,6 +47,8 @@ class SqliteHooks(NamedTuple):
         snapshot. Any thread may call this one too.
     has_computed_values: whether the last restore had to compute stored generated columns, because its snapshot is from
         release 0.18.0 or earlier. Any thread may call this one too.
+    would_compute_values: whether a restore of the given parts would have to compute those columns. Any thread may call
+        this one too.
     hide_file: keep other programs from reading the file. If some are connected, that needs a copy of the file, and so
         happens only if the argument allows the machine to reopen it.
     show_file: let other programs read the file.
@@ -72,6 +74,7 @@ class SqliteHooks(NamedTuple):
     is_wal_large: Callable[[], bool]
     restore_position: Callable[[], int]
     has_computed_values: Callable[[], bool]
+    would_compute_values: Callable[[Iterator[bytes]], bool]
     hide_file: Callable[[bool], None]
     show_file: Callable[[], None]
     visibility: Callable[[], Visibility]
@@ -97,6 +100,7 @@ NO_HOOKS: Final = SqliteHooks(
     is_wal_large=lambda: False,
     restore_position=lambda: 0,
     has_computed_values=lambda: False,
+    would_compute_values=lambda _: False,
     hide_file=lambda _: None,
     show_file=lambda: None,
     visibility=Visibility,
