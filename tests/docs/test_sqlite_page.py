@@ -227,7 +227,8 @@ def test_caller_waits_for_a_book(load):
 
 
 def test_first_rows_are_in_tables(load):
-    store = load(STORE.replace(TABLES, f"{TABLES}; {inline('INSERT INTO books')}"))
+    insert = " ".join(block(PAGE, "sql", "INSERT INTO books").split())
+    store = load(STORE.replace(TABLES, f"{TABLES}; {insert}"))
     with store.service.testing():
         assert store.library.titles.wait() == ["Emma"]
 
