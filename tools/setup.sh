@@ -10,7 +10,7 @@
 #   tools/setup.sh s3         build/s3: restic and a server for S3, for the test of copied backups
 #   tools/setup.sh django     .venv-django: the oldest and the newest supported Django, for tests/django
 #   tools/setup.sh lowest     build/lowest: the lowest dependencies that pyproject.toml allows
-#   tools/setup.sh released   build/released: Python 3.11, on which tests/released runs nodes of the last release
+#   tools/setup.sh released   build/released: Python 3.11, which the installation must refuse, and on which old releases run
 # PYTHON=... names the interpreter. Without it, tools/find_python.sh chooses one.
 set -eu
 
@@ -131,7 +131,7 @@ released)
         python=3.11 >/dev/null; then
         install_pins build/released released
     else
-        echo 'note: nodes on Python 3.11 are not tested, because micromamba cannot install it' >&2
+        echo 'note: the refusal of Python 3.11 is not tested, because micromamba cannot install it' >&2
     fi
     ;;
 *)

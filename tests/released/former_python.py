@@ -1,4 +1,4 @@
-"""Python 3.11, the oldest one that release 0.18.0 supports, and the marks of a test that needs it."""
+"""Python 3.11, which is too old for totora, and the marks of a test that needs it. Releases up to 0.18.0 ran on it."""
 
 from typing import Final
 

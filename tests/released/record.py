@@ -16,6 +16,7 @@ import tempfile
 from pathlib import Path
 from unittest.mock import patch
 
+from support.long_timeouts import TIMEOUTS
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.classes.node import stored_rows
@@ -23,6 +24,7 @@ from tests.classes.transactions import first_checksums
 from tests.docs import second_releases
 from tests.machinery.programs import Program
 from tests.machinery.sources import OneNode
+from tests.released.former_python import FORMER_PYTHON
 from tests.released.histories import HISTORIES
 from tests.released.release import HERE, RELEASES, python
 from tests.released.services import Nodes
@@ -30,6 +32,8 @@ from tests.released.shelves import ROOT, Shelf
 from tests.released.stored import converted_classes, keyed_shop, pickling, waking_names
 from tests.released.stored.frames import read_frame
 from tests.sqlite.deploys import edits
+from tests.sqlite.moves import Move
+from tests.sqlite.real_versions import OLD
 from totora.types import format_address
 
 RECIPES = {}
@@ -216,6 +220,82 @@ def booking(old):
         book = f"with Client({nodes.listed!r}, machine=store): store.book.using(timeout_s=60).wait('Emma')"
         old.python("-c", f"from store import store\nfrom totora import Client\n{book}", cwd=program)
         old.python("-m", "totora.cli", "backup", "backup", f"--nodes={nodes.listed}")
+
+
+# This program imports nothing from the checkout, whose syntax Python 3.11 may not understand.
+FORMER_TOTORA = f"""
+import runpy, totora
+totora.Settings.__init__.__kwdefaults__.update({TIMEOUTS!r})
+runpy.run_module("totora.cli", run_name="__main__")
+"""
+
+
+class FormerNodes(Move):
+    """SQL nodes that run a released package with Python 3.11 and SQLite 3.40."""
+
+    def __init__(self, folder, package):
+        super().__init__(folder, (OLD, OLD))
+        self._package = os.fspath(package)
+
+    def run(self, *words, **streams):
+        variables = self.environment_of(1) | {"PYTHONPATH": self._package}
+        command = [FORMER_PYTHON, "-c", FORMER_TOTORA, *map(str, words)]
+        return subprocess.Popen(command, env=variables, cwd=self.folder, **streams)
+
+    def _spawn(self, words, **streams):
+        return self.run("run", "totora.sqlite.default:service", *words[words.index("--id") :], **streams)
+
+
+@written_by("bfd4c70")
+def generated(old):
+    """Rows that depend on the version of SQLite, from the last release whose snapshots lack stored generated columns.
+
+    Each directory has the data of one cluster, and the rows that it has acknowledged. The backups have those of `snapshot`.
+    """
+
+    def keep(nodes, name):
+        for id in nodes.members:
+            shutil.copytree(nodes.data(id), old.folder / name / nodes.data(id).name)
+        (old.folder / name / "rows.json").write_text(json.dumps(nodes.acknowledged))
+
+    def must(nodes, *words):
+        assert nodes.run(*words).wait() == 0
+
+    with (
+        tempfile.TemporaryDirectory() as scratch,
+        (nodes := FormerNodes(Path(scratch), old.package)).processes,
+    ):
+        nodes.begin(1)
+        must(nodes, "backup", old.folder / "log.backup", "--nodes", nodes.nodes([1]))
+        nodes.must(f"snapshot --timeout {HANG_S}")
+        must(nodes, "backup", old.folder / "snapshot.backup", "--nodes", nodes.nodes([1]))
+        with nodes.stopped(1):
+            keep(nodes, "snapshot")
+        (old.folder / "restored").mkdir()
+        must(
+            nodes,
+            "restore",
+            old.folder / "log.backup",
+            "--write",
+            "--id=1",
+            "--data",
+            old.folder / "restored/data-1",
+        )
+        shutil.copy(old.folder / "snapshot/rows.json", old.folder / "restored")
+        nodes.settle()
+        nodes.write_rows()
+        nodes.stop(1)
+        keep(nodes, "snapshot_and_log")
+    with (
+        tempfile.TemporaryDirectory() as scratch,
+        (nodes := FormerNodes(Path(scratch), old.package)).processes,
+    ):
+        nodes.begin(3)
+        nodes.settle()
+        for id in nodes.members:
+            nodes.must(f"snapshot --id {id} --timeout {HANG_S}")
+        nodes.stop(*nodes.members)
+        keep(nodes, "three_nodes")
 
 
 # -- the first messages of releases that are refused
