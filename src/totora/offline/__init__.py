@@ -12,6 +12,7 @@
 - `points`: turns an index or a time into a point of the history that a data directory or a backup has.
 - `rescue`: makes a new cluster from one node, if the quorum is lost for good.
 - `restoring`: turns a backup into the data directory of a new cluster.
+- `result_changes`: describes how a release changes the results and the snapshot of a machine with `apply`.
 - `upgrade_check`: tries a new release of a program on a copy of its data.
 
 A *saved state* is a snapshot or a checkpoint. A *point* is the state after one entry. The *trial node* is the node that

@@ -20,6 +20,7 @@ from ...raft.client.diagnosis import (
     describe_margins,
     describe_release,
     describe_replaced,
+    describe_uncompared,
     describe_usage,
     diagnose,
     leader_of,
@@ -88,8 +89,8 @@ def status(options: ClusterOptions, explain: bool, check: bool, stopping: NodeId
     stuck, waiting_calls, abandoned_threads, release, lacks, faults, program_problem, program_is_slow, stopping,
     oldest_taken_job_s, open_transaction_s, busiest_clients, busiest_commands, paused_timers, possible_copies, lost_changes,
     unacknowledged, first_index (the first entry that is kept) and snapshot_index (the last entry in the newest snapshot; 0: there
-    is none), history_index, history_time_s, has_foreign_values, download, lock_holder, waiting_writers, and spare_voters (the
-    failures that the cluster survives).
+    is none), history_index, history_time_s, has_foreign_values, download, lock_holder, waiting_writers, uncompared, and
+    spare_voters (the failures that the cluster survives).
     With --explain one object with sentences.
     """
     if stopping is not None:
@@ -157,6 +158,7 @@ def _sentences(found: Statuses, nodes: Mapping[NodeId, Address]) -> list[str]:
         *describe_release(found),
         *describe_additions(found),
         *describe_replaced(found),
+        *describe_uncompared(found),
         *diagnose(found, nodes),
         *describe_calls(found),
         *describe_usage(found),

@@ -167,7 +167,7 @@ class ExecutedBatches:
                 first_index, f"the results up to entry {progress.command_index}", error
             )
         self._local.state.kept.add(first_index, results)
-        progress.digests.applied(first_index, digests)
+        progress.digests.applied(first_index, digests, map(type, outcomes))
         if self._run.has_omitted_result:
             self._run.has_omitted_result = False
             progress.digests.restart()

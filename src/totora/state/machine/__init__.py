@@ -10,6 +10,7 @@
 - `migration_failed`: why a version has not come into force.
 - `moment`: the batch whose commands are being executed.
 - `plugin`: the private interface by which replicated objects extend the library.
+- `result_members`: the members of the union that `apply` returns, and the results that two releases can compare.
 - `signature`: the types of a state machine: its commands, queries and results.
 - `steps`: long work of a state machine, in steps between which the event loop can run.
 - `view`: tells whether a query in a thread has read one state, while commands continue.

@@ -1,6 +1,6 @@
 """Compares the named checksums of two states."""
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain
 from typing import Any, Final, get_args
 from zlib import crc32
@@ -9,7 +9,7 @@ import msgspec
 from msgspec import inspect as mi
 
 from ...schema.field_types import as_text
-from ...schema.type_info import RecordInfo, children, class_of, types_in
+from ...schema.type_info import RecordInfo, children, class_of, types_in, walk
 
 OF_ROW: Final = "@row"
 
@@ -92,7 +92,31 @@ def fingerprint(result: Any, others: Iterable[Any] = ()) -> int:
         return 0
     if any(isinstance(info, mi.AnyType | mi.CustomType) for info in infos):
         infos += [info for other in others for info in types_in(other) if isinstance(info, RecordInfo)]
-    return crc32(_ENCODE(sorted(set(map(_described, infos)))))
+    return _fingerprint_of(map(_described, infos))
+
+
+def fingerprints_before_additions(result: Any) -> Iterator[tuple[list[str], int]]:
+    """Yield fields that a release may have added to one record in a result, and the `fingerprint` without them.
+
+    The candidates are each single field, and each number of last fields. The record may have got `omit_defaults` too.
+    """
+    try:
+        infos = types_in(result)
+    except NameError:
+        return
+    for record in [each for each in infos if isinstance(each, RecordInfo)]:
+        fields = record.fields
+        for start, end in {(at, end) for at in range(len(fields)) for end in (at + 1, len(fields))}:
+            record.fields = fields[:start] + fields[end:]
+            others = [_described(each) for each in walk(infos[0]) if each is not record]
+            names = [f"{class_of(record).__name__}.{each.name}" for each in fields[start:end]]
+            yield names, _fingerprint_of([*others, _described(record)])
+            yield names, _fingerprint_of([*others, _described(record, omit_defaults=False)])
+        record.fields = fields
+
+
+def _fingerprint_of(descriptions: Iterable[str]) -> int:
+    return crc32(_ENCODE(sorted(set(descriptions))))
 
 
 def hides_fields(result: Any) -> bool:
@@ -114,8 +138,9 @@ def _types_in_result(hint: Any) -> list[mi.Type]:
     return types_in(hint) or [info for inner in get_args(hint) for info in _types_in_result(inner)]
 
 
-def _described(info: mi.Type) -> str:
+def _described(info: mi.Type, **replaced_options: object) -> str:
     options = getattr(getattr(info, "cls", None), "__struct_config__", None)
-    encoding = [getattr(options, name, None) for name in ("tag", "tag_field", "array_like", "omit_defaults")]
+    names = "tag", "tag_field", "array_like", "omit_defaults"
+    encoding = [replaced_options.get(name, getattr(options, name, None)) for name in names]
     fields = [field.encode_name for field in getattr(info, "fields", ())]
     return repr((type(info).__name__, len(list(children(info))), encoding, fields))

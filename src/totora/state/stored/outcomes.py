@@ -27,12 +27,14 @@ class Executed(NamedTuple):
     results: the encoded outcomes that are kept for repeated requests.
     digests: the digests of the outcomes as the machine has given them.
     large_bytes: the encoded size of the outcomes that are not small.
+    kinds: the classes of the outcomes as the machine has given them.
     """
 
     outcomes: list[object]
     results: Results
     digests: bytes
     large_bytes: int
+    kinds: list[type]
 
 
 class BatchOutcomes:
@@ -71,7 +73,7 @@ class BatchOutcomes:
         raised = next(iter(alone.raised), None)
         reason = too_large(raised, alone.size_bytes, KEPT_BYTES_MAX - self._kept_bytes)
         error = CommandFailed(self._first_index + position, reason)
-        self._replaced[position] = _Replaced(error, digest[0])
+        self._replaced[position] = _Replaced(error, digest[0], type(outcome))
         return error
 
     def last_result(self) -> Results:
@@ -86,14 +88,15 @@ class BatchOutcomes:
         results, kept_digests = encode_outcomes(kept, self._rules)
         # Use the digests of the original outcomes. The texts of errors differ between nodes, and so may the choice of
         # the outcomes that are replaced.
-        digests = bytearray(kept_digests)
+        digests, kinds = bytearray(kept_digests), list(map(type, kept))
         for position, replaced in self._replaced.items():
-            digests[position] = replaced.digest
-        return Executed(self._returned, results, bytes(digests), self._returned_bytes)
+            digests[position], kinds[position] = replaced.digest, replaced.kind
+        return Executed(self._returned, results, bytes(digests), self._returned_bytes, kinds)
 
 
 class _Replaced(NamedTuple):
-    """The error that stands for an outcome which was too large, and the digest of that original outcome."""
+    """The error that stands for an outcome which was too large, with the digest and the class of the original."""
 
     error: CommandFailed
     digest: int
+    kind: type
