@@ -22,6 +22,7 @@ NODE_OPTION_GROUPS: Final = {
     "Monitoring": ("--http", "--http-cert", "--http-key", "--http-ca", "--http-plaintext", "--json"),
     "Releases and emergencies": (
         "--hold",
+        "--mixed-versions",
         "--command-timeout",
         "--migration-timeout",
         "--accept-replay",

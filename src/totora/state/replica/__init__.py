@@ -32,6 +32,7 @@ These words describe a state that may be wrong. `judging.rights` says what a nod
 - *outvoted*: a majority has another state. The node is *quarantined* as soon as a restart would know that.
 - *halted*: the node cannot repeat a record of a leader, or restore its snapshot. It is then *unusable*, which is the
   status of any node whose release cannot use its state.
+- *waiting*: the node has halted before a new command, because other voters have another Python or SQLite.
 
 A node's state is replaced when the leader sends a snapshot because the node lags, when an operator asks, or when its
 replay is contradicted or stays unconfirmed (`Auditor.need`). Unless the operator names the source, a contradicted or

@@ -1,0 +1,194 @@
+"""`Environments`: keeps a node from executing new commands with another Python or SQLite than the other members.
+
+The *environment* of a node is its minor version of Python and, for a `SqliteMachine`, its build of SQLite. The same
+command may compute other values in another environment. See docs/design/divergence.md#mixed-versions.
+"""
+
+from collections.abc import Callable
+from typing import Final, Literal
+
+from ....raft.core.batch import Batch, Kind
+from ....raft.core.configuration import Configuration
+from ....raft.core.messages import StateReport
+from ....raft.core.quorum import has_quorum
+from ....types import NodeId
+from ....version_numbers import program_of
+from ...fingerprint.environment import environment_of
+from ..context import Context
+from .replay_judge import ReplayJudge
+
+WHY_WAITING: Final = (
+    "it executes no new commands, because other voters have another Python or SQLite, which may compute other values. "
+    "Stop all programs that write and restart this node, or restart all nodes together with the same versions. If "
+    "your results do not depend on those versions, restart this node with --mixed-versions or "
+    "Settings(mixed_versions=True) (docs/guide/compatibility.md#upgrade-python-and-msgspec)"
+)
+
+
+class Environments:
+    """Knows the environments of the members, and makes this node wait if commands must run in another one.
+
+    A waiting node has halted before a new command. It still votes, but it refuses calls, so it hands over, is not
+    ready, and lets no further host be stopped. It waits until its next start, because only a start checks the missed
+    commands, as a replay.
+
+    ask_members: exchanges reports with the connected members.
+    on_waiting: called when the node begins to wait.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        replay: ReplayJudge,
+        ask_members: Callable[[], None],
+        on_waiting: Callable[[], None],
+    ) -> None:
+        self._context, self._raft, self._replay = context, context.raft, replay
+        self._ask_members, self._on_waiting = ask_members, on_waiting
+        self._own: Final = environment_of(context.program)
+        settings = context.settings
+        runs_commands = self._own != 0 and not context.local.runs_once(settings)
+        self._is_enabled: Final = runs_commands and not settings.mixed_versions
+        self.is_waiting = False
+        self._reports: dict[NodeId, StateReport] = {}
+        """The last report of each member. It is dropped when the member connects, because it may have restarted."""
+        self._has_new_entry = False
+        self._is_undecided = False
+        """Whether the applier stands before a batch until further reports arrive."""
+        self._cleared_for: tuple[Configuration, NodeId | None, bool] | None = None
+        """The members, the leader and `_has_new_entry` when commands were last admitted, or None after a report.
+
+        While they stay the same, a further batch of commands needs no decision.
+        """
+        if self._is_enabled:
+            context.applier.admits = self._admits
+
+    # -- events
+
+    def link_up(self, peer: NodeId) -> None:
+        if self._is_enabled:
+            self._reports.pop(peer, None)
+            self._cleared_for = None
+            self._ask_members()
+
+    def received(self, peer: NodeId, report: StateReport) -> None:
+        if self._is_enabled:
+            self._reports[peer] = report
+            self._cleared_for = None
+            if self._is_foreign(self._environment_at(self._raft.leader_id)):
+                self._replay.suspect_environment()
+            if self._is_undecided:
+                self._context.applier.wake()
+
+    def passed_checksums(self, program: int) -> None:
+        """Note that the log has checksums of this program, which may therefore have executed the replayed commands."""
+        if self._is_enabled and self._is_foreign(environment_of(program)):
+            self._replay.suspect_environment()
+
+    def restored(self) -> None:
+        """Halt again after the state was replaced, because a restore ends every other kind of halt."""
+        if self.is_waiting:
+            self._context.local.halt_reason = WHY_WAITING
+
+    def tick(self) -> None:
+        """Repeat the exchange of reports while somebody depends on it, because a report may get lost."""
+        if self._is_enabled and (self.is_waiting or self._is_undecided or self._unreported):
+            self._ask_members()
+        if self._is_undecided:
+            self._context.applier.wake()
+
+    # -- the members
+
+    def _is_foreign(self, environment: int) -> bool:
+        return environment not in (0, self._own)
+
+    def _environment_at(self, id: NodeId | None) -> int:
+        """Return the environment in which this member executes new commands, or 0 if it waits or has not reported."""
+        if id == self._raft.id:
+            return self._own
+        report = None if id is None else self._reports.get(id)
+        return 0 if report is None or report.is_waiting else environment_of(report.program)
+
+    @property
+    def _voters(self) -> frozenset[NodeId]:
+        return self._raft.configuration.voters | self._raft.configuration.voters_old
+
+    @property
+    def _unreported(self) -> set[NodeId]:
+        """The connected voters whose report is missing. A voter without a state machine sends none."""
+        raft = self._raft
+        connected = {id for id in self._voters & raft.state.linked if raft.state.had_machine[id]}
+        return connected - self._reports.keys()
+
+    def _has_majority(self, environment: int, *, default: int = 0) -> bool:
+        """Whether most voters have this environment. Those that wait or have not reported count for `default`."""
+        return has_quorum(
+            self._raft.configuration, lambda id: (self._environment_at(id) or default) == environment
+        )
+
+    @property
+    def _lacks_reports(self) -> bool:
+        """Whether a report is missing that could change the decision about a command."""
+        unreported = self._unreported
+        return self._raft.leader_id in unreported or (bool(unreported) and not self._has_majority(self._own))
+
+    def _decide(self, batch: Batch) -> Literal["execute", "wait", "undecided"]:
+        """Return what this node does with a batch that runs code of the user."""
+        if self._lacks_reports:
+            return "undecided"
+        if not self._has_new_entry:
+            return "execute"  # A replay may run in any environment, because its outcome is verified.
+        leader_id = self._raft.leader_id
+        of_leader = self._environment_at(leader_id) or self._own
+        others = set(filter(self._is_foreign, map(self._environment_at, self._voters)))
+        if leader_id is not None and others == {of_leader}:
+            # The leader may count the voters differently, or have release 0.19.0, which never waits. Its decision
+            # applies, so that a command never runs in both environments.
+            return "wait" if self._reports[leader_id].applied_index >= batch.first_index else "undecided"
+        return "wait" if any(self._has_majority(each, default=of_leader) for each in others) else "execute"
+
+    # -- the applier
+
+    def _admits(self, batch: Batch) -> bool:
+        """Return whether the applier may begin this batch. Otherwise it is woken later, unless the node waits."""
+        # The answer is remembered, because a node that has led since its start takes all entries for old ones again
+        # when it first hears another leader.
+        is_new = self._has_new_entry = self._has_new_entry or not self._context.engine.is_old(batch)
+        state = self._raft.state
+        situation = state.configuration, state.leader_id, is_new
+        if situation == self._cleared_for and batch.kind == Kind.ENTRIES:
+            return True
+        if self.is_waiting:
+            return False
+        decision = self._decide(batch) if self._runs_user_code(batch) else None
+        if decision == "undecided" and not self._is_undecided:
+            self._ask_members()
+        self._is_undecided = decision == "undecided"
+        self._cleared_for = situation if decision == "execute" else None
+        if decision == "wait":
+            self._wait()
+        elif decision == "execute" and not is_new:
+            self._note_replay(batch)
+        return decision in ("execute", None)
+
+    def _runs_user_code(self, batch: Batch) -> bool:
+        """Whether this batch has commands or a migration, or lets something expire in `pass_time`."""
+        time = self._context.local.time
+        if batch.kind == Kind.ENTRIES or program_of(batch.machine_version) > program_of(time.version):
+            return True
+        deadline_ns = time.next_deadline()
+        return deadline_ns is not None and deadline_ns <= time.age_at(batch)
+
+    def _note_replay(self, batch: Batch) -> None:
+        """Make sure that the outcome of this old batch is verified if it may have run in another environment."""
+        if self._is_foreign(self._environment_at(self._raft.leader_id)):
+            self._replay.suspect_environment()
+        if batch.kind != Kind.ENTRIES and self._context.local.time.passes:
+            self._context.applier.report_expiry(batch)
+
+    def _wait(self) -> None:
+        self.is_waiting = True
+        self._context.local.halt_reason = WHY_WAITING
+        self._on_waiting()
+        self._context.applier.review_release()
+        self._ask_members()
