@@ -5,6 +5,7 @@
 - `code_lines`: a line of the code that `check_upgrade` suggests.
 - `download`: copies everything that a running cluster has committed.
 - `first_state`: creates the data directory of a cluster that begins with a given state.
+- `former_versions`: finds out whether old commands have run with another Python or SQLite.
 - `frozen`: reads the data directory of a stopped node without changing it, for inspection and for read-only copies.
 - `missing_declarations`: writes the declarations that an edited program lacks.
 - `past`: the saved states and the log in a backup or a data directory.

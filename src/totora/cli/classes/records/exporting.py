@@ -17,10 +17,11 @@ from ....classes.program.records.sources import Record, Source, sources_of
 from ....classes.store.containers.pages import page_of
 from ....offline.points import Point, Wanted
 from ....state.machine.steps import finish
+from ....types import LogIndex
 from ...support.cluster_options import ClusterOptions
 from ...support.exits import Failed
 from ...support.output_file import output_file
-from ...support.points import source_with
+from ...support.points import require_same_versions, source_with
 from ...support.progress import Progress
 from ...support.running import run
 from ...support.text import count, escape, printable_json
@@ -43,6 +44,7 @@ def export_records(
     *,
     sqlite: bool,
     force: bool,
+    accept_replay: LogIndex,
 ) -> None:
     """Write the records of the user's objects to a file. The arguments are the options of `totora export`.
 
@@ -99,6 +101,7 @@ def export_records(
                 source_with(options, source, at) as (path, point),
                 Progress().on_terminal("executing the entries"),
             ):
+                require_same_versions(path, point.entry, accept_replay)
                 execute(path, whole, point.entry)
             exporting = partial(of_past, output, point)
         # A signal ends an export to stdout at once, because a write to a pipe may block. An export to a file ends in
