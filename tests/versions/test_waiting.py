@@ -1,0 +1,302 @@
+"""If every node executes the commands, a node with another Python or SQLite than most voters executes no new ones."""
+
+import itertools
+from contextlib import suppress
+from dataclasses import replace
+
+import pytest
+
+from tests.versions.backups import take_backup
+from tests.versions.hosts import NEW, NEW_PYTHON, NEW_SQLITE, OLD, PATCHED_SQLITE, Installed
+from tests.versions.kinds import KINDS, InMemory
+from tests.versions.site import RECOVERY_S, Site
+from totora import ConfigurationError, LeaseLost, RaftError, Settings, SnapshotFailed, Unavailable
+from totora.sim import World
+from totora.sim.world import SEGMENT_BYTES
+from totora.state.fingerprint import environment
+
+pytestmark = pytest.mark.slow
+
+METHODS, _, DISK, MEMORY = KINDS
+SECOND_NS = 1_000_000_000
+both_kinds = pytest.mark.parametrize("kind", [DISK, MEMORY], ids=lambda kind: kind.name)
+
+
+@pytest.fixture
+def play(monkeypatch):
+    """Run a scenario on three nodes, of which the third leads. Each answer is compared with the acknowledged values."""
+
+    def play(kind, scenario, versions=(OLD, OLD, OLD), **settings):
+        async def run(_):
+            await site.start_members(lambda id: versions[id - 1])
+            await site.sleep(2)
+            await lead(site, 3)
+            assert await site.write([3])
+            await site.sleep(6)
+            await scenario(site)
+
+        settings = Settings(heartbeat_s=0.4, segment_bytes=SEGMENT_BYTES, **settings)
+        world = World(1, size=3, machine=kind.machine, settings=settings)
+        site = Site(world, Installed(monkeypatch, world), kind, pause_s=0.5)
+        world.run(run)
+
+    return play
+
+
+async def lead(site, id):
+    if (leader := await site.leader()).id != id:
+        await leader.running.transfer(id)
+
+
+async def restart(site, id, versions):
+    await site.end([id])
+    await site.sleep(1)
+    await site.start(id, versions)
+    for _ in range(6):
+        await site.answers(id)
+        await site.sleep(0.5)
+
+
+async def upgrade_in_turn(site, versions=NEW):
+    for id in site.members:
+        assert await site.why_not_stop(id, RECOVERY_S) is None
+        await restart(site, id, versions)
+
+
+async def restart_together(site):
+    await site.end(site.members)
+    await site.start_members(lambda _: NEW)
+
+
+def waiting(site):
+    return [id for id in site.up if "no new commands" in (site.hosts[id].running.status().unusable or "")]
+
+
+async def require_full_service(site):
+    site.resume_writes()
+    await site.sleep(8)
+    assert waiting(site) == []
+    for id in site.members:
+        assert await site.write([id]), site.refusals[-1]
+        assert await site.answers(id), site.refusals[-1]
+
+
+@pytest.mark.parametrize(
+    ("kind", "versions"),
+    [(DISK, NEW_SQLITE), (DISK, PATCHED_SQLITE), (DISK, NEW_PYTHON), (MEMORY, NEW_PYTHON)],
+    ids=["SQLite", "patched SQLite", "Python on disk", "Python in memory"],
+)
+def test_upgrade_under_writes_stops_at_the_first_host_until_they_end(play, kind, versions):
+    async def scenario(site):
+        site.resume_writes()
+        await restart(site, 1, versions)
+        assert waiting(site) == [1]
+        with pytest.raises(Unavailable, match="Stop all programs that write and restart this node"):
+            await site.hosts[1].running.query(None)
+        assert "another Python or SQLite" in (await site.why_not_stop(2, 3)).text
+        site.stop_writes()
+        await upgrade_in_turn(site, versions)
+        await require_full_service(site)
+
+    play(kind, scenario)
+
+
+@both_kinds
+def test_upgrade_without_writes_finishes(play, kind):
+    async def scenario(site):
+        await upgrade_in_turn(site)
+        await require_full_service(site)
+
+    play(kind, scenario)
+
+
+@both_kinds
+def test_waiting_node_votes_and_can_go_back_under_writes(play, kind):
+    async def scenario(site):
+        site.resume_writes()
+        await restart(site, 1, NEW)
+        await site.end([3], "kill")
+        await site.require_service()
+        assert waiting(site) == [1]
+        await site.start(3)
+        await restart(site, 1, OLD)
+        await require_full_service(site)
+
+    play(kind, scenario)
+
+
+@both_kinds
+@pytest.mark.parametrize(("upgraded", "leader"), [([1], 1), ([1, 2], 3)])
+def test_leader_of_the_minority_waits_and_hands_over(play, kind, upgraded, leader):
+    async def scenario(site):
+        for id in upgraded:
+            await restart(site, id, NEW)
+        await lead(site, leader)
+        site.resume_writes()
+        await site.sleep(6)
+        await site.require_service()
+        assert waiting(site) == [leader]
+        assert (await site.leader()).id != leader
+
+    play(kind, scenario)
+
+
+@both_kinds
+def test_majority_waits_if_its_leader_has_executed_the_command(play, kind):
+    """Only the leader is told that the versions do not matter, so it behaves like a node of release 0.19.0."""
+
+    async def scenario(site):
+        site.world.settings = replace(site.world.settings, mixed_versions=False)
+        for id in 1, 2:
+            await restart(site, id, NEW)
+        await lead(site, 3)
+        assert await site.write([3])
+        await site.sleep(2)
+        assert waiting(site) == [1, 2]
+
+    play(kind, scenario, mixed_versions=True)
+
+
+@both_kinds
+@pytest.mark.parametrize("pause_s", [0, 8])
+def test_unchanged_node_verifies_the_commands_of_its_downtime(play, kind, pause_s):
+    """Node 3 has saved its state itself, so only the other members can show that its replay is suspect."""
+
+    async def scenario(site):
+        for id in 1, 2:
+            await restart(site, id, NEW)
+        await site.end([3])
+        await site.require_service()
+        assert await site.write()
+        await site.sleep(pause_s)
+        await site.start(3)
+        for _ in range(RECOVERY_S):
+            is_served = await site.answers(3)
+            await site.sleep(0.5)
+        assert is_served
+
+    play(kind, scenario)
+
+
+@both_kinds
+def test_waiting_node_delays_no_backup_and_refuses_a_snapshot(play, kind):
+    async def scenario(site):
+        site.resume_writes()
+        await restart(site, 1, NEW)
+        commit_index = site.hosts[3].raft.commit_index
+        assert (await take_backup(site)).index >= commit_index
+        with pytest.raises(SnapshotFailed, match="no new commands"):
+            await site.hosts[1].running.snapshot()
+
+    play(kind, scenario)
+
+
+class Integers(InMemory):
+    def apply(self, command: int) -> None:
+        self.amounts[command] = 7
+
+
+def test_declared_upgrade_finishes_under_writes(play):
+    async def scenario(site):
+        site.resume_writes()
+        await upgrade_in_turn(site)
+        await require_full_service(site)
+
+    play(MEMORY._replace(machine=Integers), scenario, mixed_versions=True)
+
+
+def test_declaration_ends_the_wait(play):
+    async def scenario(site):
+        site.resume_writes()
+        await restart(site, 1, NEW)
+        assert waiting(site) == [1]
+        site.world.settings = replace(site.world.settings, mixed_versions=True)
+        await restart(site, 1, NEW)
+        await require_full_service(site)
+
+    play(MEMORY._replace(machine=Integers), scenario)
+
+
+def test_declaration_is_a_boolean():
+    with pytest.raises(ConfigurationError, match="mixed_versions is True or False"):
+        Settings(mixed_versions="no")
+
+
+def test_other_sqlite_does_not_concern_a_machine_in_memory(play):
+    play(MEMORY, require_full_service, (NEW_SQLITE, OLD, OLD))
+
+
+def test_methods_never_wait(play):
+    play(METHODS, require_full_service, (NEW_PYTHON, OLD, OLD))
+
+
+# -- writes that an operator cannot stop
+
+
+class Ticking(InMemory):
+    """Stores an amount every second, under a negative key, without any command."""
+
+    def pass_time(self, age_ns: int) -> None:
+        while self.next_deadline() <= age_ns:
+            self.amounts[min([0, *self.amounts]) - 1] = environment.python_minor()
+
+    def next_deadline(self) -> int:
+        return (1 - min([0, *self.amounts])) * SECOND_NS
+
+
+class WithDistantDeadline(InMemory):
+    def pass_time(self, age_ns: int) -> None:
+        pass
+
+    def next_deadline(self) -> int:
+        return 3_600 * SECOND_NS
+
+
+async def require_that_only_a_common_restart_helps(site):
+    for _ in range(2):
+        await restart(site, 1, NEW)
+        assert waiting(site) == [1]
+        assert "restart all nodes together" in (await site.why_not_stop(2, 1)).text
+    assert await site.answers(3)
+    await restart_together(site)
+    await require_full_service(site)
+
+
+def test_pass_time_is_held_back_until_all_nodes_restart_together(play):
+    play(MEMORY._replace(machine=Ticking), require_that_only_a_common_restart_helps)
+
+
+def test_deadline_that_is_not_due_lets_the_upgrade_finish(play):
+    async def scenario(site):
+        await upgrade_in_turn(site)
+        await require_full_service(site)
+
+    play(MEMORY._replace(machine=WithDistantDeadline), scenario)
+
+
+@both_kinds
+def test_job_on_the_leader_needs_a_restart_of_all_nodes_together(play, kind):
+    keys = itertools.count(1_000)
+
+    async def scenario(site):
+        async def job(_, node):
+            with suppress(RaftError):
+                while True:
+                    with suppress(LeaseLost):
+                        async with node.leading():
+                            while True:
+                                await node.apply(next(keys))
+                                await site.sleep(1)
+
+        site.world.beside_node.append(job)
+        for host in site.hosts.values():
+            host.run_beside(job)
+        await require_that_only_a_common_restart_helps(site)
+        assert await site.answers(1)
+        count = len(site.acknowledged)
+        site.stop_writes()
+        await site.sleep(5)
+        assert await site.answers(1)
+        assert len(site.acknowledged) > count + 2, "the job runs again"
+
+    play(kind, scenario)
