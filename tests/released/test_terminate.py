@@ -1,4 +1,4 @@
-"""`totora terminate` ends the transaction of a released client for good, and fails clearly while such a node leads."""
+"""`totora terminate` ends the transaction of a released client for good, and either release names the lock's holder."""
 
 import sys
 from contextlib import closing
@@ -83,7 +83,7 @@ def test_terminate_beside_released_nodes_and_clients(package, tmp_path):
             arguments = str(package), listed[through], next_step, str(folder)
             processes.start(10 + number, [sys.executable, "-c", JOB, *arguments])
             holder = eventually_in_thread("the job has the lock", inserting_holder, every_s=0.1)
-            assert holder.client.startswith("a client through node 1" if through == old else "a client at ")
+            assert (" through node 1" if through == old else " at 127.") in holder.client
             assert totora("terminate", holder.id, nodes, f"--timeout={HANG_S}").code == 0
             (folder / "go").touch()
             outcome = folder / "outcome"
@@ -96,8 +96,6 @@ def test_terminate_beside_released_nodes_and_clients(package, tmp_path):
             db.execute("PRAGMA totora_migration = ON")  # The transaction keeps the lock although it pauses.
             db.execute("INSERT INTO t VALUES (4)")
             python("-c", WRITER, listed[new], cwd=tmp_path, source=package if leader == new else None)
-            if leader == old:
-                assert "has had the transaction of a connection open" in totora("status", nodes).out
-                assert "node 1 leads, and cannot terminate" in totora("terminate", "1-1", nodes).failed()
+            assert "has held the write lock" in totora("status", nodes).out
             db.commit()
         assert db.execute("SELECT * FROM t").fetchall() == [(4,), (4,)]

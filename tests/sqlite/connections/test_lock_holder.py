@@ -143,7 +143,7 @@ def test_terminated_transaction_is_rolled_back_and_not_repeated(place, meanwhile
         assert await numbers(database) == [3]
 
 
-@pytest.mark.parametrize("reads_entry", [True, False], ids=["this release", "0.18.0"])
+@pytest.mark.parametrize("reads_entry", [True, False], ids=["client knows", "entry is late"])
 @pytest.mark.parametrize("delay_ms", [-20, -2, -1, 0, 1, 2, 5, 50, 101, 102, 150])
 def test_commit_at_any_moment_agrees_with_the_answer_to_the_operator(delay_ms, reads_entry, monkeypatch):
     if not reads_entry:

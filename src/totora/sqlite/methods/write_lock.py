@@ -137,7 +137,7 @@ class WriteLock:
                 process = self._process or f"the process of node {origin}"
             case origin:
                 route = f" through node {origin}"
-        # A client of 0.18.0 does not name its process, and a follower does not pass on who has called a method.
+        # The process may be unknown, because a follower does not pass on who has called a method.
         return printable(process[:NAME_CHARACTERS_MAX] or "a client") + route
 
     def _words_of_fault(self, hold: Hold) -> str:

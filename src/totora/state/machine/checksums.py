@@ -30,13 +30,13 @@ DERIVED: Final = f"{STRICT}\0"
 COPIES_DERIVED: Final = f"{DERIVED}are copied"
 """The name of a constant checksum, by which a node says that its snapshots contain those values.
 
-Snapshots of release 0.18.0 lack them, so no repair could end a difference from a node of that release.
+Only nodes of release 0.19.0 read it. Without it, they would not repair a difference in those values.
 """
 
 ONLY_NAMED: Final = f"{STRICT}\1"
 """The prefix of a part of the data that is not compared, but counts in the checksum of all parts' names.
 
-Release 0.18.0 compares that part, so its nodes would report a difference if the name were missing.
+Nodes of release 0.19.0 and the checksums in older logs count that name, so they would differ if it were missing.
 """
 
 _ENCODE: Final = msgspec.msgpack.Encoder(enc_hook=as_text).encode
