@@ -30,7 +30,6 @@ class Renew(msgspec.Struct, frozen=True, tag=True):
 class Assign(msgspec.Struct, frozen=True, tag=True):
     shard: int
     worker: str
-    token: int
 
 
 class ShardsOf(msgspec.Struct, frozen=True, tag=True):
@@ -52,7 +51,6 @@ class Vacancy(msgspec.Struct, frozen=True, tag=True):
 class State(msgspec.Struct, omit_defaults=True):
     ends_ns: dict[str, int]  # when the lease of each worker ends
     owners: dict[int, str]  # the worker of each shard
-    token: int = 0  # the highest fencing token so far
 
 
 class Coordinator:
@@ -64,8 +62,8 @@ class Coordinator:
         match command:
             case Renew(worker):
                 self.state.ends_ns[worker] = self.age_ns + LEASE_NS
-            case Assign(shard, worker, token):
-                self.assign(shard, worker, token)
+            case Assign(shard, worker):
+                self.assign(shard, worker)
         return self.shards_of(command.worker)
 
     def pass_time(self, age_ns: int) -> None:
@@ -83,10 +81,7 @@ class Coordinator:
             del self.state.owners[shard]
         wake(self, worker)
 
-    def assign(self, shard: int, worker: str, token: int) -> None:
-        if token < self.state.token:
-            return  # The job of a former leader has sent this.
-        self.state.token = token
+    def assign(self, shard: int, worker: str) -> None:
         if shard not in self.state.owners and worker in self.workers_with_room():
             self.state.owners[shard] = worker
             wake(self, worker)
@@ -127,7 +122,7 @@ async def assign_shards(node: Member) -> None:
                     try:
                         found = await node.query(NextVacancy())
                         assert isinstance(found, Vacancy)
-                        await node.apply(Assign(found.shard, found.worker, lead.token))
+                        await lead.apply(Assign(found.shard, found.worker))
                     except NotYet, NotAppended, OutcomeUnknown:
                         await asyncio.sleep(0.1)
 

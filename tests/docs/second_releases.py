@@ -181,8 +181,8 @@ CASES = {
     "bank:Bank": noted("Deposit", "'ann', 1", "query(Balance('ann')) == n"),
     "coordinator:Coordinator": Case(
         as_on_page("leases"),
-        "apply(Renew('ann')), apply(Assign(0, 'ann', n))",
-        "query(ShardsOf('ann')) == [0] and cluster.machine(1).state.token == n",
+        "apply(Renew('ann')), apply(Assign(0, 'ann'))",
+        "query(ShardsOf('ann')) == [0]",
         ("apply(Leave('ann'))",),
         "query(ShardsOf('ann')) == []",
     ),

@@ -117,7 +117,7 @@ def test_lease_expires_and_server_ends_with_its_node(tmp_path):
 
 def test_server_ends_with_its_job(tmp_path):
     with Servers(tmp_path, 1) as servers:
-        server = servers.start(1, SOURCE.replace("lead.token", "1 // 0"))
+        server = servers.start(1, SOURCE.replace("found.shard", "1 // 0"))
         with suppress(OSError, HTTPException):
             servers.expect(1, "PUT", "ann", [])
         assert server.program.wait(HANG_S) == -signal.SIGTERM, server.lines

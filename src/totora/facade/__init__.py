@@ -4,6 +4,7 @@
 - `cleanups`: tasks that give back locks and jobs.
 - `client`: `Client`, for processes that use a cluster and are not members.
 - `delayed`: keeps commands in call order while one of them needs an answer of the cluster first.
+- `leader_calls`: sends the commands and entries of a `leading()` block.
 - `lifecycle`: starts and stops a node or client.
 - `local_queries`: prepares the queries that a node passes to its own custom state machine.
 - `log_api`: requests to the log that `Node` and `Client` share.

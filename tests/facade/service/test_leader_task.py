@@ -2,12 +2,13 @@
 
 import asyncio
 import threading
+from functools import partial
 from queue import SimpleQueue
 
 import pytest
 
 from support.waiting import HANG_S
-from totora import ConfigurationError, Service
+from totora import ConfigurationError, LeaseLost, OutcomeUnknown, Service, SqliteMachine, command
 from totora.facade.service import leader_task
 from totora.objects import Counter
 
@@ -114,3 +115,67 @@ def test_task_runs_even_in_an_empty_test(is_async):
     for _ in range(5):
         with pytest.raises(ValueError, match="bug"), service.testing(leader_task=True):
             pass
+
+
+class Picky(Sum):
+    def apply(self, number: int) -> int:
+        if number < 0:
+            raise ValueError("negative")
+        return super().apply(number)
+
+
+class Shop(SqliteMachine):
+    tables = "CREATE TABLE items (count)"
+
+    @command
+    def add(self, number: int) -> int:
+        if number < 0:
+            raise ValueError("negative")
+        return self.db.execute("INSERT INTO items VALUES (?) RETURNING count", [number]).fetchone()[0]
+
+
+@pytest.mark.parametrize("is_async", [True, False], ids=["async", "thread"])
+@pytest.mark.parametrize("kind", ["machine", "methods"])
+def test_task_writes_through_lead_and_gets_the_errors_of_the_machine(kind, is_async):
+    async def awaiting(lead):
+        send = lead.apply if kind == "machine" else shop.add.through(lead)
+        with pytest.raises(ValueError, match="negative"):
+            await send(-1)
+        try:
+            results.put(await send(2))
+            await asyncio.Event().wait()
+        finally:
+            with pytest.raises(LeaseLost):
+                await send(3)
+
+    def blocking(lead):
+        send = partial(service.wait, lead.apply) if kind == "machine" else shop.add.through(lead).wait
+        with pytest.raises(ValueError, match="negative"):
+            send(-1)
+        results.put(send(2))
+        lead.lost.wait()
+        with pytest.raises(LeaseLost):
+            send(3)
+
+    results, shop = SimpleQueue(), Shop()
+    machine = Picky() if kind == "machine" else shop
+    service = Service(machine=machine, leader_task=awaiting if is_async else blocking)
+    with service.testing(leader_task=True):
+        assert results.get(timeout=HANG_S) == 2
+
+
+def test_task_of_replicated_objects_writes_through_lead():
+    results, counter = SimpleQueue(), Counter()
+    service = Service(counter, leader_task=lambda lead: results.put(counter.add.through(lead).wait(2)))
+    with service.testing(leader_task=True):
+        assert results.get(timeout=HANG_S) == 2
+
+
+def test_group_of_calls_that_the_end_of_the_leadership_fails_is_no_failure():
+    def task(lead):
+        lead.lost.wait()
+        raise ExceptionGroup("the calls of a TaskGroup", [LeaseLost(), OutcomeUnknown()])
+
+    service = Service(machine=Sum(), leader_task=task)
+    with service.testing(leader_task=True):
+        assert service.wait(service.query, None) == 0

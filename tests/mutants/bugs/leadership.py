@@ -3,8 +3,12 @@
 from typing import Final
 
 from tests.mutants.bug import Bug
+from totora.facade.leader_calls import LeaderCalls
 from totora.raft.api.leadership import Leading
 from totora.raft.node.leader_notices import LeaderNotices
+from totora.raft.session.engine import Engine
+from totora.raft.session.proposals import Proposals
+from totora.sim.workloads.leader_jobs import ENDED, PRECEDES, REFUSED
 
 __all__ = ["BUGS"]
 
@@ -48,5 +52,32 @@ BUGS: Final = (
         [(LeaderNotices.review, "self._serves_calls and ", "")],
         tests=["test_quarantine_ends_the_job_although_the_node_still_leads"],
         unlikely="A quarantined leader hands over at once in random runs.",
+    ),
+    Bug(
+        "write_of_a_job_is_forwarded",
+        "The writes of a job are appended only in the term of its block.",
+        "guide/leadership.md",
+        [
+            (Engine._role_changed, "self.leading.end_leadership()", "pass"),
+            (Engine._flush_to, "session is self.leading and", "False and"),
+        ],
+        violates=[PRECEDES],
+        tests=["test_write_of_a_deposed_leader_never_reaches_its_successor"],
+    ),
+    Bug(
+        "appended_write_of_a_job_is_refused",
+        "A write that the next leader may still commit raises OutcomeUnknown.",
+        "guide/leadership.md",
+        [(Proposals.end_leadership, "unknown if proposal.unanswered else lost", "lost")],
+        violates=[REFUSED],
+        tests=["test_write_that_the_successor_commits_is_unknown_and_precedes_its_job"],
+    ),
+    Bug(
+        "ended_block_writes",
+        "A block that has ended writes nothing, even if its node still leads.",
+        "guide/leadership.md",
+        [(LeaderCalls._check, "lead.check()", "pass")],
+        violates=[ENDED],
+        tests=["test_ended_block_cannot_write_although_its_node_leads"],
     ),
 )

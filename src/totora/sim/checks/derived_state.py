@@ -109,7 +109,7 @@ class DerivedState:
 def check_deadlines(runtime: Runtime) -> None:
     """Check that the timer of an idle node expires in time for its requests. Raises Violation if not."""
     engine = runtime._engine
-    for requests in engine.proposals, engine.renewals, engine.timers, engine.reads:
+    for requests in *engine.callers, engine.renewals, engine.timers, engine.reads:
         # Use a copy, because computing a deadline also refreshes the cached one.
         late_ns = runtime._timer_ns - copy.copy(requests).deadline()
         why = f"wakes up {late_ns:,} ns too late for its {type(requests).__name__.lower()}"

@@ -4,6 +4,7 @@
 - `key_value`: the reference state machine of the simulator: a small key-value store.
 - `kv`: a simulated workload for the reference state machine.
 - `lasting`: steady writes, during which one node has one fault that does not end.
+- `leader_jobs`: a job on the leader writes through `Leading`, while faults move the leadership.
 - `load`: keeps the state machine of the leader busy for a long period, with commands that take simulated time.
 - `log`: a simulated workload of appends, conditional appends and range reads, with checks of all responses.
 - `sqlite_methods`: SQLite commands that only the leader executes, with random values and edited bodies.

@@ -3,10 +3,12 @@
 from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence, Sized
 from contextvars import ContextVar
 from functools import partial
-from typing import Any, ClassVar, Final, Protocol
+from typing import Any, ClassVar, Final, Protocol, Self
 
+from ...errors import ConfigurationError
+from ...raft.session.requests import Leased, Stale
 from ...schema.copies import with_copies
-from .binding import NOT_SENT, Binding, Caller, own_io_of
+from .binding import NOT_SENT, Binding, Caller, Lead, for_node, own_io_of
 from .parameters import require_arguments
 from .wrapper import Wrapper
 
@@ -177,6 +179,21 @@ class Call[**P, R](Wrapper[P, Awaitable[R]]):
                     return result
         return super().wait(*args, **kwargs)
 
+    def through(self, lead: Lead) -> Wrapper[P, Awaitable[R]]:
+        """Return this command for a job on the leader. Its calls are appended only in that leadership, see `Leading.apply`::
+
+            await shop.restock.through(lead)("pear")
+
+        In a thread, write `shop.restock.through(lead).wait("pear")`.
+        """
+        if not self._method.changes:
+            raise ConfigurationError(f"{self.__name__} is a query: through() is for commands")
+        if not isinstance(lead, Lead):  # pyright: ignore[reportUnnecessaryIsInstance]
+            raise ConfigurationError(
+                f"through() takes the `lead` of a leading() block or a leader_task, not {lead!r:.100}"
+            )
+        return _LeaderCall(self, lead)
+
     def _caller(self) -> Caller:
         calling: Calling = _unguarded(self._owner, "__totora_calling__")
         if calling.executions:
@@ -191,3 +208,34 @@ class Call[**P, R](Wrapper[P, Awaitable[R]]):
         """Execute the method here on this object: in another command, or in a unit test without a cluster."""
         calling: Calling = _unguarded(self._owner, "__totora_calling__")
         return calling.prepare_direct(self, args, kwargs)()
+
+
+class _LeaderCall[**P, R](Wrapper[P, Awaitable[R]]):
+    """A command that is sent with `Leading.apply`, and not by the node or client of its object."""
+
+    def __init__(self, call: Call[P, R], lead: Lead) -> None:
+        super().__init__(call._method, call._owner, call._options)
+        self._call: Final = call
+        self._lead: Final = lead
+
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Awaitable[R]:
+        caller = self._caller()  # This refuses a call from within a command.
+        method, owner = self._method, self._owner
+        metadata: OwnerData = _unguarded(owner, "__totora__")
+        require_arguments(f"{metadata.name}.{method.name}", method.function, owner, *args, **kwargs)
+        command = metadata.binding.kinds[method.name](*args, **kwargs)
+        options: Mapping[str, Any] = self._options
+        return self._lead.apply(for_node(caller, command), **options)
+
+    def using(
+        self, *, timeout_s: float | None = None, read: Stale | Leased | None = None, key: str | None = None
+    ) -> Self:
+        return type(self)(self._call.using(timeout_s=timeout_s, read=read, key=key), self._lead)
+
+    def wait(self, *args: P.args, **kwargs: P.kwargs) -> R:
+        # A stopped node would raise NodeStopped instead.
+        self._lead.check()
+        return super().wait(*args, **kwargs)
+
+    def _caller(self) -> Caller:
+        return self._call._caller()
