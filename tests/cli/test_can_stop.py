@@ -85,6 +85,7 @@ def test_node_can_stop(id, found):
         (2, cluster({1: FOREIGN | BROKEN, 3: FOREIGN}), "original rows"),
         (2, cluster({1: FOREIGN, 3: FOREIGN}, roles={4: "learner"}), "original rows"),
         (2, cluster({1: FOREIGN, 3: FOREIGN, 4: FOREIGN, 5: {"applied_index": 1}}, size=5), "original rows"),
+        (4, cluster({1: FOREIGN, 2: FOREIGN, 3: FOREIGN}, roles={4: "learner"}), "the leader is verifying"),
         (9, cluster({}), "node 9 is not a member"),
     ],
 )

@@ -60,8 +60,10 @@ class History:
             if rng.random() < 0.3:
                 await rng.choice([self._back_up, self._take_snapshot])()
             await site.sleep(rng.choice([0, 0.5, 4]))
-        await site.sleep(8)
-        await site.require_lasting_leader(12)
+        term = (await site.leader()).raft.current_term
+        await site.sleep(12)
+        if (await site.leader()).raft.current_term > term:
+            await site.require_lasting_leader(12)
         site.pause_s = site.pause_s or 1
         site.resume_writes()
         await site.require_service()
@@ -301,7 +303,7 @@ class History:
             raise Broken(
                 "service", f"a change is refused although all hosts have the same versions: {refusal}"
             )
-        if "demote" in refusal:
+        if "--can-stop" in refusal:
             await self._change_in_steps(add, remove)
 
     async def _change_in_steps(self, add, remove):
