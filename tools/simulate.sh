@@ -24,10 +24,11 @@ part() {
     "$@" --seeds "$seed:" --minutes "$limit" --jobs "$jobs" || failed="${failed:+$failed, }$name"
 }
 
-part 'random runs' 0.5 .venv/bin/totora simulate
+part 'random runs' 0.4 .venv/bin/totora simulate
 part 'deploys' 0.25 .venv/bin/python -m tests.classes.deploys
 part 'additive deploys' 0.15 .venv/bin/python -m tests.classes.deploys --additive
 part 'deploys of methods' 0.1 .venv/bin/python -m tests.sqlite.deploys
+part 'versions' 0.1 .venv/bin/python -m tests.versions
 
 if [ -n "$failed" ]; then
     echo "error: failed: $failed" >&2

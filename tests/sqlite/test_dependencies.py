@@ -3,6 +3,10 @@
 Each test is a row of the table of all ways against all `DEPENDENCIES`, which share one database to save time.
 """
 
+import sqlite3
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
 from support.waiting import HANG_S
@@ -41,6 +45,41 @@ def new_member(move):
     move.members.append(2)
 
 
+def move_of_single_node(move):
+    """The steps of docs/guide/members.md, while a program writes. The refusal of `replace` names them too."""
+    move.begin(1)
+    move.versions[2], is_moved = move.other, threading.Event()
+    move.start(2, options=["--join"])
+    move.members.append(2)
+
+    def keep_writing():
+        while not is_moved.wait(0.2):
+            acknowledged = move.acknowledged
+            try:
+                move.write_rows()
+            except sqlite3.OperationalError as error:
+                # On a slow machine, a transaction outlasts the handover. Its repetition may then read other values.
+                if "has had no effect" not in str(error):
+                    raise
+                move.acknowledged = acknowledged
+
+    with ThreadPoolExecutor(1) as threads:
+        writer = threads.submit(keep_writing)
+        try:
+            refusal = move.refusal(f"members replace 1 2 {move.address(2)} --timeout {HANG_S}")
+            assert "demote node 1 with `totora members demote`" in refusal
+            move.must(f"members add 2 {move.address(2)} --timeout {HANG_S}")
+            move.must(f"members demote 1 --timeout {HANG_S}")
+            move.must(f"status --can-stop 1 --timeout {HANG_S}")
+            move.must(f"members remove 1 --timeout {HANG_S}")
+        finally:
+            is_moved.set()
+        writer.result()
+    move.stop(1)
+    move.members.remove(1)
+    move.write_rows()
+
+
 def repair(move):
     move.begin(2)
     move.must(f"compare --timeout {HANG_S}")
@@ -67,7 +106,9 @@ def move(tmp_path, request):
         yield made
 
 
-@pytest.mark.parametrize("way", [restart, rolling_upgrade, new_member, repair, restore, adoption])
+@pytest.mark.parametrize(
+    "way", [restart, rolling_upgrade, new_member, move_of_single_node, repair, restore, adoption]
+)
 def test_nodes_answer_with_the_acknowledged_rows(move, way):
     way(move)
     move.require_rows()

@@ -3,33 +3,30 @@
 # ruff: noqa: T201
 
 import argparse
-import gc
-import logging
 import math
+import shlex
 import sys
-import time
+from functools import partial
 
 from tests.classes.deploys.__main__ import seed_range
-from tests.classes.deploys.search import reduce_garbage_collection, until
-from tests.versions.history import kind_of, play
+from tests.classes.deploys.search import search, until
+from tests.versions.history import kind_of, outcome_of, play
 from tests.versions.kinds import KINDS
+from totora.sim.workers import Workers
 
 
-def search(seeds):
-    """Run these seeds, print each failure, and return whether there was one."""
-    failed, count, began_s = [], 0, time.process_time()
-    for count, seed in enumerate(seeds, 1):  # noqa: B007
-        try:
-            play(seed)
-        except Exception as error:
-            failed.append(seed)
-            print(f"seed {seed}, {kind_of(seed).name}: {type(error).__name__}: {error!s:.300}")
-            print(f"  repeat it: {sys.executable} -m {__package__} --seed {seed}", flush=True)
-        gc.collect(1)
-    print(
-        f"{len(failed)} of {count} histories failed, in {time.process_time() - began_s:.0f} s of processor time"
-    )
-    return bool(failed)
+def summarize(outcomes):
+    """Print each failure when it is found, and return whether there was one."""
+    count, failed_count, processor_s = 0, 0, 0.0
+    for outcome in outcomes:
+        count, processor_s = count + 1, processor_s + outcome.processor_s
+        if outcome.kind:
+            failed_count += 1
+            print(f"seed {outcome.seed}, {kind_of(outcome.seed).name}: {outcome.kind}: {outcome.text:.300}")
+            command = shlex.join([sys.executable, "-m", __package__])
+            print(f"  repeat it: {command} --seed {outcome.seed}", flush=True)
+    print(f"{failed_count} of {count} histories failed, in {processor_s:.0f} s of processor time")
+    return bool(failed_count)
 
 
 def main(arguments=None):
@@ -42,15 +39,19 @@ def main(arguments=None):
         "--kinds", nargs="+", choices=names, default=names, help="skip the seeds of other kinds"
     )
     parser.add_argument("--minutes", type=float, default=math.inf, help="start no run after this time")
+    parser.add_argument("--jobs", type=int, default=1, help="with --seeds: the number of processes")
     options = parser.parse_args(arguments)
     if options.seed is not None:
         print(*play(options.seed), sep="\n")
         return 0
-    chosen = (seed for seed in options.seeds if kind_of(seed).name in options.kinds)
-    return int(search(until(options.minutes * 60, chosen)))
+    workers = Workers(options.jobs)
+    try:
+        chosen = (seed for seed in options.seeds if kind_of(seed).name in options.kinds)
+        seeds = until(options.minutes * 60, chosen)
+        return int(summarize(search(partial(workers.submit, outcome_of), seeds, options.jobs)))
+    finally:
+        workers.kill()
 
 
 if __name__ == "__main__":
-    logging.getLogger("totora").setLevel(logging.CRITICAL)
-    reduce_garbage_collection()
     sys.exit(main())

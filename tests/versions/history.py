@@ -1,8 +1,11 @@
 """The steps of an operator and the failures of one history, which a seed chooses."""
 
 import asyncio
+import gc
+import logging
 import random
 import re
+import time
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -10,6 +13,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from tests.classes.deploys.search import Outcome, reduce_garbage_collection
 from tests.versions.backups import check_backup, take_backup
 from tests.versions.hosts import OLD, Installed
 from tests.versions.kinds import KINDS
@@ -333,3 +337,16 @@ def play(seed):
             error.add_note("\n".join(history.site.story))
             raise
     return history.site.story
+
+
+def outcome_of(seed):
+    """Run the history of a seed in a worker process."""
+    reduce_garbage_collection()
+    logging.getLogger("totora").setLevel(logging.CRITICAL)  # The nodes of exports would log their warnings.
+    began_s, kind, text = time.process_time(), "", ""
+    try:
+        play(seed)
+    except Exception as error:
+        kind, text = type(error).__name__, str(error)
+    gc.collect(1)
+    return Outcome(seed, kind, text, processor_s=time.process_time() - began_s)

@@ -23,7 +23,6 @@ class Broken(Exception):
 
     def __init__(self, rule, seen):
         super().__init__(f"{rule}: {seen}")
-        self.rule = rule
 
 
 def require_values(acknowledged, earlier_keys, rows, who):
