@@ -37,6 +37,13 @@ MIXES = {
 }
 """How often each kind of work is chosen."""
 
+REMOVALS = {
+    f"{statement.split()[0].lower()}-{remedy}": (statement, remedy)
+    for statement in ("DELETE FROM files WHERE rowid > 0", "DROP TABLE files")
+    for remedy in ("batches", "space")
+}
+"""The arguments of `remove_large_table`, which runs instead of a mix."""
+
 UNSHARE = ["unshare", "--map-root-user", "--mount"]
 
 
@@ -50,13 +57,13 @@ def can_mount():
 class Cluster(ExitStack):
     """Three nodes and a connection. All sizes are multiples of `unit`, and 16 MiB gives the default settings."""
 
-    def __init__(self, folder, rng, unit):
+    def __init__(self, folder, rng, unit, size_units=None):
         super().__init__()
         self.folder, self.rng, self.unit = folder, rng, unit
         self.addresses = free_addresses(3)
         self.rows = self.refusals = 0
         self.jobs = []
-        size_bytes = rng.randrange(20 * unit, 40 * unit)
+        size_bytes = size_units * unit if size_units else rng.randrange(20 * unit, 40 * unit)
         for id in self.addresses:
             (disk := folder / str(id)).mkdir()
             subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size_bytes}", "none", disk], check=True)
@@ -95,6 +102,12 @@ class Cluster(ExitStack):
             sys.stderr.write(f"{text:.30}: {error}\n")
             self.refusals += 1
             return 0
+
+    def leave_free(self, free_bytes):
+        """Let another file fill each disk but for this much."""
+        for id in self.addresses:
+            (other := self.folder / str(id) / "other").unlink(missing_ok=True)
+            other.write_bytes(bytes(shutil.disk_usage(other.parent).free - free_bytes))
 
     def check_rows(self):
         assert self.db.execute("SELECT count(*) FROM files").fetchall() == [(self.rows,)]
@@ -155,11 +168,45 @@ class Cluster(ExitStack):
         return all(3 * size_bytes < shutil.disk_usage(self.folder / str(id)).free for id in self.addresses)
 
 
+def remove_large_table(cluster, statement, remedy):
+    """Remove 8 MiB of rows on disks with 5 MiB free: in batches, or at once as soon as other files have made room."""
+    for _ in range(8):
+        cluster.rows += cluster.write("INSERT INTO files VALUES " + ", ".join(["(zeroblob(10000))"] * 100))
+    assert cluster.rows == 800
+    # A restart empties the WAL, whose allocated space the statement would otherwise reuse.
+    cluster.close()
+    cluster.start()
+    cluster.leave_free(free_bytes := 5 * MIB)
+    cluster.write(statement)
+    assert cluster.refusals == 1
+    cluster.check_rows()
+    cluster.check_nodes()
+    if remedy == "batches":
+        while cluster.rows > 50:
+            cluster.delete(50)
+        cluster.write(statement)
+        assert cluster.refusals == 1
+    else:
+        # The first attempt that the leader accepts leaves the followers the least room.
+        while cluster.refusals:
+            free_bytes += MIB // 2
+            assert free_bytes < 16 * MIB
+            cluster.leave_free(free_bytes)
+            cluster.refusals = 0
+            cluster.write(statement)
+    cluster.check_nodes()
+    remains = "sqlite_master WHERE name = 'files'" if statement.startswith("DROP") else "files"
+    assert cluster.db.execute(f"SELECT * FROM {remains}").fetchall() == []
+
+
 def main(folder, mix, seed, unit=MIB):
     rng = random.Random(seed)
-    with Cluster(Path(folder), rng, int(unit)) as cluster:
+    with Cluster(Path(folder), rng, int(unit), size_units=48 if mix in REMOVALS else None) as cluster:
         cluster.start()
         cluster.db.execute("CREATE TABLE files (content)")
+        if mix in REMOVALS:
+            remove_large_table(cluster, *REMOVALS[mix])
+            return
         while cluster.refusals < REFUSALS:
             (work,) = rng.choices(list(MIXES[mix]), list(MIXES[mix].values()))
             getattr(cluster, work)()

@@ -12,6 +12,7 @@ from totora.raft.client import leader_requests
 from totora.sim.sqlite_connections import APPEND, execute
 from totora.sqlite.connections.leader import turns
 from totora.sqlite.methods import write_lock
+from totora.sqlite.methods.holds import Holds
 
 pytestmark = pytest.mark.slow
 
@@ -78,6 +79,19 @@ def test_status_log_and_errors_name_a_holder_that_keeps_writers_waiting():
         await job.commit()
         await world.sleep(1)
         assert (holder_at(leader), faults_at(leader)) == (None, [])
+
+
+def test_transaction_that_has_ended_before_its_turn_is_not_called_a_method(monkeypatch):
+    names, begin_call = [], Holds.begin_call
+    monkeypatch.setattr(Holds, "begin_call", lambda *given: names.append(given[2]) or begin_call(*given))
+
+    @play()
+    async def _(world, client, leader, follower):
+        # No statement arrives for this command, as when its client has given up.
+        assert not await follower.machine.transact_sql(b"absent", False)
+        await follower.machine.add(3)
+
+    assert set(names) == {"a transaction", "the method Journal.add"}
 
 
 def test_long_queue_of_short_transactions_is_a_fault():

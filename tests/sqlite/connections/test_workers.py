@@ -95,3 +95,31 @@ def test_forked_worker_can_use_the_connection_but_not_the_transaction_of_its_par
         refusal, count = done.stdout.splitlines()
         assert ("parent process" in refusal, count) == (True, "[(1,)]")
         assert connect().execute("SELECT value FROM counter").fetchall() == [(0,), (1,), (2,), (3,)]
+
+
+LATE_WRITER = """
+import atexit, threading
+from totora.sqlite.default import connect
+
+def write():
+    with connect(timeout=60) as db:
+        db.execute("UPDATE counter SET value = value + 1")
+"""
+LATE_STARTS = {
+    "atexit": "atexit.register(write)",
+    "unjoined thread": "threading.Thread(target=lambda: (threading.main_thread().join(), write())).start()",
+}
+
+
+@pytest.mark.parametrize("start", LATE_STARTS)
+def test_first_connection_works_after_the_main_thread_has_ended(start):
+    with service.testing():
+        connect().executescript(COUNTER)
+        ended = subprocess.run(
+            [sys.executable, "-c", LATE_WRITER + LATE_STARTS[start]],
+            capture_output=True,
+            text=True,
+            timeout=HANG_S,
+            check=True,
+        )
+        assert connect().execute("SELECT value FROM counter").fetchall() == [(1,)], ended.stderr
