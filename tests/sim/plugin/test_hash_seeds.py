@@ -58,6 +58,24 @@ def test_second_runs_come_last_and_their_failure_is_reported_everywhere(run, pyt
     assert f'{NAME}"' in (pytester.path / ".pytest_cache/v/cache/lastfailed").read_text()
 
 
+HASHING = """
+class Shards:
+    def apply(self, key: str) -> int:
+        return hash(key)
+    def query(self, _: None) -> None:
+        pass
+
+@pytest.mark.simulate(seeds=1, size=1, machine=Shards)
+def test_shards(cluster):
+    cluster.apply("a")
+"""
+
+
+def test_failure_names_the_line_that_calls_hash(run):
+    line = (HEAD + HASHING).strip().splitlines().index("        return hash(key)") + 1
+    assert f"test_it.py:{line}: hash() of a string is different in each process" in printed(run(HASHING))
+
+
 AT_TEARDOWN = """
 outcomes = []
 

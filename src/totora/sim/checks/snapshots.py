@@ -99,13 +99,16 @@ class Sampler:
         self._size_bytes = 0
         self._open: tuple[Samples, int, Parts, Iterator[bytes]] | None = None
 
+    def is_cheap(self, count: int) -> bool:
+        """Whether a snapshot after each of this many commands costs little."""
+        return count <= SAMPLED_COMMANDS and count * self._size_bytes <= SAMPLED_BYTES
+
     def before_command(self, samples: Samples, count: int) -> None:
         """If a sample is due, read the open snapshot, and begin one that stays unread during the next commands.
 
         count: the number of commands so far.
         """
-        is_cheap = count <= SAMPLED_COMMANDS and count * self._size_bytes <= SAMPLED_BYTES
-        is_due = is_cheap or count.bit_count() == 1
+        is_due = self.is_cheap(count) or count.bit_count() == 1
         if self._open is not None and not is_due:
             return
         with unguarded():

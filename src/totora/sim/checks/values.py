@@ -2,18 +2,28 @@
 
 import enum
 import math
-from collections.abc import Mapping, Sequence, Set
+from collections.abc import Iterator, Mapping, Sequence, Set
+from contextlib import suppress
 from copy import copy
 from inspect import getattr_static
 from types import NoneType
-from typing import Any, Final
+from typing import Any, Final, Literal, cast
 
 import msgspec
 
+from ...schema.defaults import default_of
+from ...schema.models import is_model
+from ...schema.type_info import field_values_of, fields_of, types_in
 from ...state.determinism.checking import checking_side
 from ...state.machine.listing import is_replica
 
 type Plain = dict[str, Any] | list[Any] | str | int | float | bool | None
+
+type Additions = Literal["none", "omitted", "all"]
+"""Which fields with their default value only one of two records may have, because a release has added them.
+
+"omitted" allows those that the encoding leaves out, as it does for a struct with `omit_defaults`.
+"""
 
 _SCALARS: Final = (enum.Enum, NoneType, int, str, float, bytes, bytearray, memoryview, type)
 
@@ -31,7 +41,8 @@ def plain(value: Any, above: tuple[int, ...] = ()) -> Plain:
         if isinstance(value, Set):
             return dict.fromkeys(sorted(_inner(value, above)), True)
         if isinstance(value, Sequence):
-            return [plain(member, above) for member in value]
+            items = [plain(member, above) for member in value]
+            return _NamedItems(value, items) if hasattr(value, "_field_defaults") else items
     inner = {step: plain(each, above) for step, each in _inner(value, above).items()}
     return inner if isinstance(value, Mapping) else _Attributes(value, inner)
 
@@ -48,6 +59,26 @@ class _Attributes(dict[str, Any]):
         if default is msgspec.NODEFAULT:
             raise KeyError(step)
         return plain(default)
+
+    def is_addition(self, step: str, additions: Additions) -> bool:
+        """Whether the attribute at `step` has its default, and `additions` allows another object to lack it."""
+        omits_defaults = getattr(getattr(self._kind, "__struct_config__", None), "omit_defaults", False)
+        if additions == "none" or (additions == "omitted" and not omits_defaults):
+            return False
+        default = _field_default(self._kind, step)
+        return default is not msgspec.NODEFAULT and difference(self[step], plain(default)) is None
+
+
+class _NamedItems(list[Any]):
+    """The items of a named tuple, converted by `plain`."""
+
+    def __init__(self, value: Any, items: list[Plain]) -> None:
+        super().__init__(items)
+        self._kind = type(value)
+
+    def has_defaults_from(self, start: int) -> bool:
+        names, defaults = self._kind._fields[start:], self._kind._field_defaults
+        return defaults.keys() >= set(names) and self[start:] == [plain(defaults[name]) for name in names]
 
 
 def completed(state: dict[str, Any], added: Mapping[str, Plain]) -> Plain:
@@ -78,6 +109,15 @@ def _default(kind: type, step: str) -> object:
         return msgspec.NODEFAULT
     default = getattr_static(kind, step[1:], msgspec.NODEFAULT)
     return msgspec.NODEFAULT if hasattr(default, "__get__") else default
+
+
+def _field_default(kind: type, step: str) -> object:
+    """Like `_default`, but also find the default of a record's field. A computed one, such as a time, does not count."""
+    with suppress(NameError):  # An annotation contains a name that exists only for type checkers.
+        for field in getattr(next(iter(types_in(kind)), None), "fields", ()):
+            if f".{field.name}" == step and default_of(field):
+                return field.default_factory() if field.default is msgspec.NODEFAULT else field.default
+    return _default(kind, step)
 
 
 def _equals_default(owner: object, step: str, value: object) -> bool:
@@ -149,6 +189,12 @@ def _fields(value: Any) -> dict[str, Any]:
     if isinstance(value, msgspec.Struct):
         return msgspec.structs.asdict(value)
     kind: Any = type(value)
+    # These records define how they are copied, but that form would hide the names of their fields.
+    if is_model(kind):
+        others = (value.__pydantic_private__ or {}) | (value.__pydantic_extra__ or {})
+        return vars(value) | others | {"model_fields_set": value.model_fields_set}
+    if fields_of(kind) and not hasattr(value, "__dict__"):
+        return field_values_of(value)
     root: Any = object
     if kind.__reduce__ is root.__reduce__ and kind.__getstate__ is root.__getstate__:
         slots = (name for base in kind.__mro__ for name in _slots(base) if hasattr(value, name))
@@ -171,20 +217,53 @@ def _text(value: Plain) -> str:
     return repr(value) if isinstance(value, str) else msgspec.json.encode(value, order="sorted").decode()
 
 
-def difference(one: Plain, other: Plain, path: str = "") -> str | None:
+def difference(one: Plain, other: Plain, path: str = "", additions: Additions = "none") -> str | None:
     """Describe the first place where two results of `plain` differ, or return None if they are equal."""
     if isinstance(one, dict) and isinstance(other, dict) and one.get("") == other.get(""):
         for key in sorted({*one, *other}):
             try:
                 mine, theirs = one[key], other[key]
             except KeyError:
+                owner = one if key in one else other
+                if isinstance(owner, _Attributes) and owner.is_addition(key, additions):
+                    continue
                 return f"{path}{key}, which only one of them has"
-            if (where := difference(mine, theirs, path + key)) is not None:
+            if (where := difference(mine, theirs, path + key, additions)) is not None:
                 return where
         return None
-    if isinstance(one, list) and isinstance(other, list) and len(one) == len(other):
-        for index, (mine, theirs) in enumerate(zip(one, other, strict=True)):
-            if (where := difference(mine, theirs, f"{path}[{index}]")) is not None:
+    if isinstance(one, list) and isinstance(other, list) and _have_same_items(one, other, additions):
+        for index, (mine, theirs) in enumerate(zip(one, other, strict=False)):
+            if (where := difference(mine, theirs, f"{path}[{index}]", additions)) is not None:
                 return where
         return None
     return None if one == other and type(one) is type(other) else f"{path or 'all'}: {one!r} and {other!r}"
+
+
+def _have_same_items(one: list[Any], other: list[Any], additions: Additions) -> bool:
+    """Whether two lists are equally long, apart from the fields that a release has added to a named tuple."""
+    if len(one) == len(other):
+        return True
+    shorter, longer = sorted((one, other), key=len)
+    are_named = isinstance(shorter, _NamedItems) and isinstance(longer, _NamedItems)
+    return additions == "all" and are_named and cast(_NamedItems, longer).has_defaults_from(len(shorter))
+
+
+def reordered(one: Plain, other: Plain, path: str = "") -> Iterator[str]:
+    """Yield the places of the dictionaries whose keys have another order in two equal results of `plain`."""
+    if isinstance(one, dict) and isinstance(other, dict):
+        if not isinstance(one, _Attributes) and list(one) != list(other):
+            yield path
+        for key in sorted(one.keys() & other.keys()):
+            yield from reordered(one[key], other[key], path + key)
+    elif isinstance(one, list) and isinstance(other, list):
+        for index, (mine, theirs) in enumerate(zip(one, other, strict=False)):
+            yield from reordered(mine, theirs, f"{path}[{index}]")
+
+
+def unordered(value: Plain) -> Plain:
+    """Sort the lists in a result of `plain`, because real nodes ignore their order when they compare results."""
+    if isinstance(value, dict):
+        return {key: unordered(each) for key, each in value.items()}
+    if isinstance(value, _NamedItems):
+        return list(map(unordered, value))
+    return sorted(map(unordered, value), key=_text) if isinstance(value, list) else value

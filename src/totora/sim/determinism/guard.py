@@ -27,12 +27,11 @@ from ..env.clock import VirtualLoop
 from ..env.gate import Gate
 
 CLOCK_ADVICE: Final = (
-    "read the clock where the command is proposed, and put the time into the command "
-    "(a node asks its port Clock)"
+    "read the clock where the command is proposed, and put the time into the command. To let something expire, use the "
+    "age that the method pass_time of a state machine gets"
 )
 RANDOM_ADVICE: Final = (
-    "pass the value as an argument of the command, or use random.Random with a seed from it "
-    "(a node asks its port Random)"
+    "pass the value as an argument of the command, or use random.Random with a seed from it"
 )
 
 _IS_EXEMPT: Final = ContextVar("is_exempt", default=False)

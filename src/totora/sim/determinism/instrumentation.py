@@ -8,6 +8,7 @@ because a tool changed them or the file has changed since.
 """
 
 import ast
+import dis
 import linecache
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -54,6 +55,23 @@ def instrument(*roots: object) -> None:
                     value.__code__ = checked
                     undo.callback(_restore, value, plain, checked)
             waiting += _used_by(value)
+
+
+def lines_with_hash() -> list[str]:
+    """Return the places, as "file:line", at which the code that `instrument` has examined uses `hash`.
+
+    The hash of a string differs between processes. A method `__hash__` does not count, because it only serves lookups.
+    """
+    functions = (each for each in _seen.values() if isinstance(each, FunctionType) and _is_user_code(each))
+    waiting = [each.__code__ for each in functions if each.__name__ != "__hash__"]
+    found: set[str] = set()
+    while waiting:
+        code = waiting.pop()
+        waiting += [each for each in code.co_consts if isinstance(each, CodeType)]
+        for each in dis.get_instructions(code) if "hash" in code.co_names else ():
+            if each.opname == "LOAD_GLOBAL" and each.argval == "hash":
+                found.add(f"{code.co_filename}:{each.line_number}")
+    return sorted(found)
 
 
 def _restore(function: FunctionType, plain: CodeType, checked: CodeType) -> None:
