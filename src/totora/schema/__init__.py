@@ -18,9 +18,10 @@ It has these modules:
 - `analyses`: keeps the result of analysing a type, because the start of a node asks about each type many times.
 - `annotations`: reads annotations without msgspec, for what `msgspec.inspect` does not report or does not survive.
 - `catalog`: the schemas of everything that a program stores.
+- `changes`: finds what differs between a value and the copy that its receiver decodes.
 - `compatibility`: decides whether stored values keep their meaning with a new schema.
 - `conflicts`: a change of a program that its stored data does not allow, and the declarations that would allow it.
-- `conversions`: finds records that are decoded as another class, or without one of their parts.
+- `contents`: the data in a value, in a form that can be compared without running any `__eq__` of the user.
 - `copies`: copies of arguments, for calls that are encoded or executed after they were made.
 - `declarations`: digests of what a release declares about its stored data.
 - `decoding`: decoders for the types of the user.
@@ -48,6 +49,7 @@ It has these modules:
 - `model_validation`: passes a decoded pydantic model through its validators, for data that a person wrote.
 - `models`: the fields of pydantic 2 models, and their encoding.
 - `new_forms`: the newer forms of annotations that msgspec neither supports nor refuses, such as recursive aliases.
+- `record_code`: what the user's own code does to one record when it is decoded.
 - `record_pairs`: which field of a record replaces which field of its former type, and so which fields are new.
 - `renames`: guesses what the fields or attributes that are gone have become.
 - `schema`: a description of how the values of a type are encoded, and of what they mean.

@@ -169,7 +169,7 @@ def test_huge_entry_is_neither_encoded_nor_copied(hint):
 
 @pytest.mark.parametrize("entry", [Upload(b"a"), {"a": [1, {"b": "c"}]}, User(roles=["a"])], ids=type)
 def test_usual_entry_needs_no_further_walk(entry, monkeypatch):
-    for name in "checked_size", "ConversionSearch.find":
+    for name in "checked_size", "ChangeSearch.find":
         monkeypatch.delattr(f"totora.raft.wire.entries.{name}")
     codec = EntryCodec(type(entry), warn=pytest.fail)
     assert codec.decode(codec.encode(entry)) == entry

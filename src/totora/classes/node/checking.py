@@ -1,6 +1,6 @@
 """The `CheckingSide` of replicated objects, for the simulator and for `totora run --dev`."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Final
 
@@ -14,6 +14,7 @@ from ..declaring.transactional import Transactional
 from ..objects import Objects
 from ..plain.plain_values import PlainValues
 from ..snapshots.capture import Capture
+from ..transactions.lost_changes import LostChange
 from ..transactions.running import HERE
 from .hooks import require_runnable_objects
 from .user_code.mistakes import checked_objects
@@ -26,6 +27,12 @@ class _Inspected:
 
     def require_runnable(self) -> None:
         require_runnable_objects(self._machine)
+
+    def report_changed_results(self, report: Callable[[str], object]) -> None:
+        def on_changed_result(_: str, change: LostChange) -> None:
+            report(change.cause)
+
+        self._machine.group.lost_changes.on_changed_result = on_changed_result
 
     def first_loss(self) -> str | None:
         own = {name: each for name, each in self._machine.objects.items() if not is_ready_made(type(each))}

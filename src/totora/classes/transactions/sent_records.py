@@ -13,10 +13,11 @@ from typing import Any, Final
 from ...errors import InvalidRequest
 from ...raft.api.lines import Line, users_line
 from ...raft.wire.entries import EntryCodec
+from ...schema.lost_parts import ResultCheck
 from ...schema.type_info import fields_of
 from ..values.layout import layout_of
 from ..values.row_codec import RowCodec
-from ..values.written.check import encode_written, failure_of
+from ..values.written.check import failure_of
 from .lost_changes import SEARCH_ERRORS, LostChange, LostChanges, RecordFinder, lost_attributes, no_field
 from .running import HERE, running_here
 from .sharing import record_finder
@@ -44,7 +45,7 @@ def require_whole(codec: EntryCodec[Any], value: object, name: str) -> None:
     """
     problem = None
     with suppress(ValueError, *SEARCH_ERRORS):
-        problem = codec.lost_parts.problem(value, encode_written)
+        problem = codec.lost_parts.problem(value)
     if problem is None:
         return
     cause, running = f"{name}: {problem}", running_here()
@@ -52,6 +53,28 @@ def require_whole(codec: EntryCodec[Any], value: object, name: str) -> None:
         raise InvalidRequest(cause)
     if running.group is not None and running.group.lost_changes.wants(name):
         running.group.lost_changes.add(name, LostChange(cause, users_line() or Line(name, 0, __name__)))
+
+
+def report_changed_result(check: ResultCheck, result: object, name: str) -> None:
+    """Let a test or the simulator report that the result of a command which every node executes would arrive changed.
+
+    A real node does not check such a result. The command has taken effect, and its stored outcome must not change.
+
+    name: the name of the command, for the message.
+    """
+    running = running_here()
+    if (
+        running is None
+        or running.group is None
+        or (report := running.group.lost_changes.on_changed_result) is None
+    ):
+        return
+    try:
+        with suppress(*SEARCH_ERRORS):
+            check(result)
+    except ValueError as error:
+        cause = f"the result of {name} would arrive changed: {error}"
+        report(name, LostChange(cause, users_line() or Line(name, 0, __name__)))
 
 
 def check_sent(*values: object) -> None:

@@ -9,6 +9,7 @@
 - `new_cluster`: checks a cluster that begins with a restored or recovered data directory.
 - `plain_summary`: the summary of a log, computed in the simplest way, as a reference for `LogSummary`.
 - `replicas`: compares the results and states of the state machines of all nodes.
+- `results`: reports a result that a client would decode as another value than the state machine has returned.
 - `snapshots`: finds a snapshot that later commands change, and a `restore` that keeps a part of the former state.
 - `stored_state`: checks the derived values in everything that a node writes to its simulated disk.
 - `values`: compares the contents of any two values, and names the place where they differ.

@@ -1,6 +1,6 @@
 """What the simulator and `totora run --dev` need of a `Plugin` to find mistakes in replicated objects."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import cache
 from pkgutil import resolve_name
 from typing import Protocol, cast
@@ -18,6 +18,10 @@ class InspectedObjects(Protocol):
 
     def require_runnable(self) -> None:
         """Check that each call of a method would run its body, or raise ConfigurationError."""
+
+    def report_changed_results(self, report: Callable[[str], object]) -> None:
+        """From now on, call `report` with a description if the result of a command would reach its caller changed."""
+        ...
 
     def first_loss(self) -> str | None:
         """Describe the first value of the user's objects that a snapshot would not restore.

@@ -1,16 +1,16 @@
-"""Finds records that are decoded as another class, or without one of their parts.
+"""`ChangeSearch`: finds what differs between a value and the copy that its receiver decodes.
 
 The encoding of a record has no class. So any record whose fields fit becomes the class that the annotation names there.
 The same holds for the member of an enum, if another enum has its value.
 
-The decoder also ignores a key for which the record has no field, and the encoder ignores such an attribute.
+The decoder also ignores a key for which the record has no field, and the encoder ignores such an attribute. Finally,
+decoding runs code of the user, such as `__post_init__`, which may overwrite what was sent (`record_code`).
 """
 
-from collections import Counter
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator
 from contextlib import contextmanager
 from enum import Enum
-from itertools import chain, repeat
+from itertools import chain, islice, repeat
 from typing import Any, Final, NamedTuple, get_args
 
 from msgspec import Raw, Struct
@@ -20,6 +20,7 @@ from msgspec.structs import astuple
 from .annotations import has_extra_items, is_msgspec_record
 from .copies import CONSTANT
 from .models import is_model
+from .record_code import NO_COPY, RecordCode, has_code
 from .type_info import (
     MAP_TYPES,
     MAPS,
@@ -28,6 +29,7 @@ from .type_info import (
     children,
     class_constants,
     class_of,
+    classes_in,
     field_values_of,
     type_info,
     types_in,
@@ -82,9 +84,9 @@ def is_same_class(sent: type, arriving: type) -> bool:
 
 
 def flat_classes(hint: Any) -> frozenset[type]:
-    """Return the classes whose values need no `ConversionSearch`.
+    """Return the classes whose values need no `ChangeSearch`.
 
-    They are the scalars, and the structs of this type that have only scalar fields.
+    They are the scalars, and the structs of this type that have only scalar fields and no `__post_init__`.
     """
     info = type_info(hint)
     members = info.types if isinstance(info, mi.UnionType) else (info,)
@@ -94,7 +96,7 @@ def flat_classes(hint: Any) -> frozenset[type]:
 
 
 def _is_flat(info: mi.Type) -> bool:
-    if isinstance(info, RecordInfo) and class_constants(class_of(info)):
+    if isinstance(info, RecordInfo) and (class_constants(class_of(info)) or has_code(class_of(info))):
         return False
     return not any(isinstance(inner, _NEEDS_SEARCH) for part in children(info) for inner in walk(part))
 
@@ -118,84 +120,127 @@ class Conversion(NamedTuple):
 
 
 class Omission(NamedTuple):
-    """A part of a value is not decoded.
+    """A part of a value does not arrive as it was sent.
 
-    record: the annotated class that has no field for that part.
+    record: the annotated class in which that part is lost.
     problem: names that part and the remedy.
-    is_attribute: whether that part is an attribute of a record, and not a key or an item of plain data.
+    is_replaced: whether the receiver would read another value for it. Otherwise the part is an unknown key or item of
+        plain data, or one that plain data lacks.
     """
 
     record: type
     problem: str
-    is_attribute: bool
+    is_replaced: bool
 
 
-class ConversionSearch:
-    """Compares the classes in values of one type with those that the annotation names in their places.
+class ChangeSearch:
+    """Finds what changes in values of one type on their way to a receiver.
 
-    A comparison with the decoded copy would miss some, because a set changes its order, keys can merge, and a `TypedDict`
-    looks like any other dictionary.
+    The annotation guides the search, and decides what becomes of each part. The decoded copy alone could not tell that,
+    because a set changes its order, keys can merge, and a `TypedDict` looks like any other dictionary. The copy is
+    followed only if decoding runs code of the user, whose effect no annotation shows.
+
+    runs_code: whether that is so for any record in this type.
     """
 
     def __init__(self, hint: Any) -> None:
         self._root = type_info(hint)
         self._places: dict[int, _Place] = {}
         """The places that values have reached so far, by the `id` of their type."""
+        self.runs_code: Final = any(map(has_code, classes_in(hint)))
 
-    def find(self, root: Any, decode: Callable[[], Any]) -> list[Conversion | Omission]:
-        """Return the records and enum members that are decoded as another class, and the parts that are not decoded.
+    def find(self, root: Any, copy: Any = NO_COPY) -> list[Conversion | Omission]:
+        """Return the records and enum members that arrive as another class, and the parts that do not arrive.
 
         The value must be one that can be encoded and decoded.
-        decode: returns its decoded copy. A `__post_init__` may give a part its class again, for example from a dictionary in
-            place of `Any`. It may also reorder or replace parts, so they are counted for each place, and not paired.
+        copy: its decoded copy, if the caller has one. Otherwise the search decodes the records that it must compare.
         """
-        found = Counter(self._misplaced(root))
-        if found:
-            found -= Counter(self._misplaced(decode()))
-        return [*dict.fromkeys(change for _, change in found)]
+        return [*dict.fromkeys(self._changes(root, copy if self.runs_code else NO_COPY))]
 
-    def _misplaced(self, root: Any) -> Iterator[tuple[tuple[_Place | None, _Place], Conversion | Omission]]:
-        """Yield the place of each part that does not fit its annotation, and what happens to that part.
-
-        The place includes the one around it, because all fields with the same record as their type share a `_Place`.
-        """
-        waiting: list[tuple[Any, mi.Type, _Place | None]] = [(root, self._root, None)]
-        seen: set[tuple[int, int]] = set()  # A `__post_init__` can link a record to its parent.
+    def _changes(self, root: Any, root_copy: Any) -> Iterator[Conversion | Omission]:
+        waiting: list[tuple[Any, mi.Type, Any]] = [(root, self._root, root_copy)]
+        seen: set[tuple[int, int]] = set()  # A field that is not encoded can link a record to its parent.
+        compared: dict[int, object] = {}
         while waiting:
-            value, info, outer = waiting.pop()
+            value, info, copy = waiting.pop()
             kind = type(value)
             place = self._places.get(id(info)) or self._places.setdefault(id(info), _Place(info))
             if kind in place.flat or (not place.has_records and _is_plain_and_flat(value)):
                 continue
             if isinstance(value, Enum):
                 # A member may arrive as its plain value, but not as a member of another enum.
-                if (arriving := place.enums.get(_encoded_class(value), kind)) is not kind:
-                    yield (outer, place), Conversion(kind, arriving)
-            elif (form := _encoded_form(value)) is not None and (target := place.target_of(form)):
-                if target.kind is not kind and _is_record(kind):
-                    yield (outer, place), Conversion(kind, target.kind)
-                else:
-                    for problem in target.omitted(value):
-                        yield (outer, place), Omission(target.kind, problem, is_attribute=target.kind is kind)
-                if (id(value), id(info)) not in seen:
-                    seen.add((id(value), id(info)))
-                    waiting += [
-                        (part, inner, place)
-                        for part, inner in target.parts(form)
-                        if type(part) not in CONSTANT
-                    ]
+                arriving = place.enums.get(_encoded_class(value), kind)
+                if arriving is not kind and type(copy) is not kind:
+                    yield Conversion(kind, arriving)
+                continue
+            if (form := _encoded_form(value)) is None or (target := place.target_of(form)) is None:
+                continue
+            if (id(value), id(info)) in seen:
+                continue
+            seen.add((id(value), id(info)))
+            code = target.code
+            if code is not None and code.has_code and not isinstance(copy, target.kind):
+                copy = code.decoded(value)
+            if target.kind is kind or not _is_record(kind):
+                yield from target.omitted(value, copy)
+            elif (
+                type(copy) is not kind
+            ):  # A hook may give a part its class again, as from a dictionary in `Any`.
+                yield Conversion(kind, target.kind)
+            if code is not None and (code.has_code or target.kind is not kind):
+                yield from _changed_by_code(target, code, value, form, copy, compared)
+                if not isinstance(value, target.kind):
+                    copy = NO_COPY  # The hook may have sorted or replaced the parts of plain data.
+            parts = target.parts(form)
+            if copy is NO_COPY:
+                waiting += [(part, inner, copy) for part, inner in parts if type(part) not in CONSTANT]
+            else:
+                pairs = zip(parts, chain(_copies_of_parts(target, form, copy), repeat(NO_COPY)), strict=False)
+                waiting += [
+                    (part, inner, each) for (part, inner), each in pairs if type(part) not in CONSTANT
+                ]
+
+
+def _changed_by_code(
+    target: _Target, code: RecordCode, value: Any, form: Any, copy: Any, compared: dict[int, object]
+) -> Iterator[Omission]:
+    """Yield what the hooks, setters and default factories of one record would overwrite or invent."""
+    sent = target.fields(form)
+    if code.has_code and copy is not NO_COPY and (problem := code.overwritten(value, sent, copy, compared)):
+        yield Omission(target.kind, problem, is_replaced=True)
+    elif not isinstance(value, target.kind) and (problem := code.invented(value, sent)):
+        yield Omission(target.kind, problem, is_replaced=False)
+
+
+def _copies_of_parts(target: _Target, form: Any, copy: Any) -> Iterable[Any]:
+    """Return the parts of a decoded copy in the order of `target.parts(form)`, or nothing if they cannot be paired.
+
+    The members of sets and the keys of dictionaries are never paired, because they can move and merge.
+    """
+    copy_form = _encoded_form(copy)
+    if isinstance(form, MAPS) and isinstance(copy_form, MAPS):
+        if target.kind in MAPS:
+            return chain(repeat(NO_COPY, len(form)), map(copy_form.get, form, repeat(NO_COPY)))
+        return (part for part, _ in target.parts(copy_form))
+    is_ordered = isinstance(form, list | tuple) and isinstance(copy_form, list | tuple)
+    return copy_form if copy_form and is_ordered and len(form) == len(copy_form) else ()
 
 
 class _Target(NamedTuple):
     """A type as which a map or an array is decoded.
 
     parts: returns the parts of that map or array, each with its own type.
-    omitted: describes the parts of a value that are not decoded. The value is plain data, or has the class `kind`.
+    omitted: returns the parts of a value that are not decoded, given that value and its copy. The value is plain data, or
+        has the class `kind`.
+    fields: returns the fields of a record that this map or array has, by their names in Python.
+    code: the check of the user's code that decoding may run for this record, or None if there is no such code.
     """
 
     kind: type
     parts: Callable[[Any], Iterable[tuple[Any, mi.Type]]]
-    omitted: Callable[[Any], Iterable[str]] = lambda _: ()
+    omitted: Callable[[Any, Any], Iterable[Omission]] = lambda _value, _copy: ()
+    fields: Callable[[Any], dict[str, Any]] = lambda _: {}
+    code: RecordCode | None = None
 
 
 class _Place:
@@ -254,8 +299,12 @@ def _array_target(info: mi.Type) -> _Target | None:
         return _Target(tuple, lambda form: zip(form, info.item_types, strict=False))
     if isinstance(info, mi.NamedTupleType) or (isinstance(info, mi.StructType) and info.array_like):
         tags = [] if getattr(info, "tag", None) is None else [_ANY]
-        types = [*tags, *(field.type for field in info.fields)]
-        return _Target(class_of(info), lambda form: zip(form, types, strict=False), _omitted_from(info))
+        names, types = [field.name for field in info.fields], [*tags, *(field.type for field in info.fields)]
+        return _record_target(
+            info,
+            parts=lambda form: zip(form, types, strict=False),
+            fields=lambda form: dict(zip(names, islice(form, len(tags), None), strict=False)),
+        )
     return None
 
 
@@ -268,14 +317,29 @@ def _map_target(info: mi.Type) -> _Target | None:
             kind, lambda form: (*zip(form, keys, strict=False), *zip(form.values(), values, strict=False))
         )
     if isinstance(info, RecordInfo):
-        names, types = [field.encode_name for field in info.fields], [field.type for field in info.fields]
-        return _Target(
-            class_of(info), lambda form: zip(map(form.get, names), types, strict=True), _omitted_from(info)
+        names, types = (
+            {each.encode_name: each.name for each in info.fields},
+            [each.type for each in info.fields],
+        )
+        return _record_target(
+            info,
+            parts=lambda form: zip(map(form.get, names), types, strict=True),
+            fields=lambda form: {name: form[key] for key, name in names.items() if key in form},
         )
     return None
 
 
-def _omitted_from(info: RecordInfo) -> Callable[[Any], Iterator[str]]:
+def _record_target(
+    info: RecordInfo,
+    parts: Callable[[Any], Iterable[tuple[Any, mi.Type]]],
+    fields: Callable[[Any], dict[str, Any]],
+) -> _Target:
+    code = RecordCode(info)
+    runs_code = code.has_code or bool(code.computed)
+    return _Target(class_of(info), parts, _omitted_from(info), fields, code if runs_code else None)
+
+
+def _omitted_from(info: RecordInfo) -> Callable[[Any, Any], Iterator[Omission]]:
     """Return the function `_Target.omitted` for a record type."""
     kind = class_of(info)
     name, constants = kind.__name__, sorted(class_constants(kind))
@@ -286,20 +350,25 @@ def _omitted_from(info: RecordInfo) -> Callable[[Any], Iterator[str]]:
     if has_extra_items(kind):
         remedy = "msgspec does not support extra_items, so put such keys into a field of type dict"
 
-    def omitted(value: Any) -> Iterator[str]:
+    def omitted(value: Any, copy: Any) -> Iterator[Omission]:
         if type(value) is kind:
             for each in constants:
-                if each in vars(value) and not _is_same_constant(vars(value)[each], getattr(kind, each)):
-                    yield (
+                # If a hook has given the copy its own value, `RecordCode` compares the two.
+                is_lost = each in vars(value) and not (type(copy) is kind and each in vars(copy))
+                if is_lost and not _is_same_constant(vars(value)[each], getattr(kind, each)):
+                    problem = (
                         f"{name}.{each} is no field, so it would arrive with the value of its class: give it an "
                         "annotation there, or begin its name with `_` if it need not arrive"
                     )
+                    yield Omission(kind, problem, is_replaced=True)
         elif isinstance(value, MAPS):
             for key in value:
                 if key not in keys:
-                    yield f"{name} has no field {key!r:.100}, so that key would be lost: {remedy}"
+                    problem = f"{name} has no field {key!r:.100}, so that key would be lost: {remedy}"
+                    yield Omission(kind, problem, is_replaced=False)
         elif len(value) > len(keys):
-            yield f"{name} has no field for the items after the first {len(keys)}, so they would be lost: remove them"
+            problem = f"{name} has no field for the items after the first {len(keys)}, so they would be lost: remove them"
+            yield Omission(kind, problem, is_replaced=False)
 
     return omitted
 

@@ -1,0 +1,231 @@
+"""`RecordCode`: what the user's own code does to one record when it is decoded.
+
+Each receiver, and each replay of the log, runs `__post_init__` again, assigns the fields through their setters, and
+calls the default factories of the fields that were not sent. That code never runs on the sender's objects here. They
+are only compared with decoded copies.
+"""
+
+import dataclasses
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
+from dis import get_instructions
+from functools import cached_property
+from inspect import getattr_static, isdatadescriptor, isfunction, ismemberdescriptor, unwrap
+from typing import Any, Final
+
+from .analyses import once_per_type
+from .annotations import field_hints
+from .contents import content_of
+from .copies import CONSTANT
+from .decoding import decoder_of
+from .defaults import is_constant
+from .depth import DEPTH_MAX
+from .models import encode
+from .type_info import HOOKS, RecordInfo, class_of, field_values_of, fields_of
+
+NO_COPY: Final = object()
+"""Stands for the decoded copy of a part, if that copy is not known."""
+
+_CLOCKS: Final = frozenset(("today", "now", "utcnow", "time", "time_ns"))
+"""The names by which a default factory reads a clock. Two calls in a row may give the same value, but a replay not."""
+
+_ADVICE: Final = 'see "Records with __post_init__" in the manual before you edit that code'
+
+
+@once_per_type
+def has_code(kind: Any) -> bool:
+    """Whether decoding a record of this class runs a hook, a validator of attrs, or the setter of a field."""
+    members = (getattr_static(kind, name, None) for name in fields_of(kind) if dataclasses.is_dataclass(kind))
+    has_setter = any(isdatadescriptor(each) and not ismemberdescriptor(each) for each in members)
+    has_validator = any(each.validator for each in getattr(kind, "__attrs_attrs__", ()))
+    return has_setter or has_validator or any(hasattr(kind, name) for name in HOOKS)
+
+
+class RecordCode:
+    """Finds what decoding changes or invents in the records of one type.
+
+    has_code: see the function of that name.
+    computed: the default factories that may give another value each time, by the names of their fields.
+    """
+
+    def __init__(self, info: RecordInfo) -> None:
+        self._hint: Final = info.cls
+        self._kind: Final = class_of(info)
+        self._field_decoders: Final[dict[str, Callable[[bytes], Any]]] = {}
+        # msgspec does not encode the private fields of an attrs class, so they are like private attributes.
+        is_attrs = hasattr(self._kind, "__attrs_attrs__")
+        self._encoded: Final = {
+            each.name for each in info.fields if not (is_attrs and each.name.startswith("_"))
+        }
+        self.has_code: Final = has_code(self._kind)
+        self.computed: Final = {
+            each.name: each.default_factory for each in info.fields if not is_constant(each.default_factory)
+        }
+
+    def decoded(self, value: Any) -> Any:
+        """Return the record as which a value arrives, or NO_COPY if that value cannot be encoded by itself."""
+        try:
+            return self._decode(encode(value))
+        except Exception:  # For example, a result may contain a table, which only its own encoder knows.
+            return NO_COPY
+
+    @cached_property
+    def _decode(self) -> Callable[[bytes], Any]:
+        return decoder_of(self._hint)
+
+    def overwritten(
+        self, value: Any, sent: Mapping[str, Any], copy: Any, compared: dict[int, object]
+    ) -> str | None:
+        """Describe a field or an attribute that is different in the decoded copy of a record, or return None.
+
+        value: the record, or the plain data that stands in its place.
+        sent: the fields that the value has.
+        compared: the copies that were compared before, by their IDs. This copy is added.
+        """
+        is_record = isinstance(value, self._kind)
+        arrived = field_values_of(copy)
+        # For plain data, the code runs for the first time, as in a constructor. So it may normalize the parameters.
+        names: Iterable[str] = sent if is_record else sent.keys() & _fields_without_parameter(self._kind)
+        for name in names:
+            if name in self._encoded and not self._is_same_field(name, sent[name], arrived[name]):
+                return self._overwritten(name)
+        if not is_record:
+            return None
+        for name in _differing_attributes(value, copy, compared):
+            # A derived attribute is stale after a field has changed, and the receiver is right to derive it again.
+            if name not in _derived_attributes(self._kind) or name in self._varying(value):
+                return self._overwritten(name)
+        return None
+
+    def _overwritten(self, name: str) -> str:
+        return (
+            f"{self._kind.__name__}.{name} would arrive with another value, because each receiver runs the "
+            "__post_init__ and the setters of a record again. If you have changed the record since its creation, create "
+            f"it anew. Otherwise move that code to where the record is created, but {_ADVICE}"
+        )
+
+    def invented(self, value: Any, sent: Collection[str]) -> str | None:
+        """Describe a part for which each receiver would compute another value, or return None.
+
+        value: plain data in place of a record.
+        sent: the names of the fields that it has.
+        """
+        missing = [name for name in self.computed if name not in sent]
+        if not missing and not self.has_code:
+            return None
+        from_clock = (name for name in missing if _reads_clock(self.computed[name]))
+        name = next(from_clock, None) or next(self._varying(value), None)
+        if name is None:
+            return None
+        kind = self._kind.__name__
+        return f"each receiver would compute another value for {kind}.{name}: pass a {kind} in place of plain data"
+
+    def _varying(self, value: Any) -> Iterator[str]:
+        """Yield the names of the fields and attributes that differ between two decoded copies of a value."""
+        one, other = self.decoded(value), self.decoded(value)
+        if one is NO_COPY or other is NO_COPY:
+            return
+        ones, others = field_values_of(one), field_values_of(other)
+        yield from (name for name in ones if name in self._encoded and not _is_same(ones[name], others[name]))
+        yield from _differing_attributes(one, other, {})
+
+    def _is_same_field(self, name: str, sent: Any, arrived: Any) -> bool:
+        """Whether a field differs at most by what decoding itself does, which makes a `Decimal` of 0.1, for example."""
+        if _is_same(sent, arrived):
+            return True
+        try:
+            if name not in self._field_decoders:
+                self._field_decoders[name] = decoder_of(field_hints(self._hint)[name])
+            expected = self._field_decoders[name](encode(sent))
+        except (
+            Exception
+        ):  # As in `decoded`. A difference would not show that the user's code has changed anything.
+            return True
+        return _is_same(expected, arrived)
+
+
+def _is_same(one: Any, other: Any) -> bool:
+    """Whether two values of a field have the same data. The `==` of a record would not do, as it may ignore fields."""
+    if type(one) in CONSTANT and one == other:
+        return True
+    with suppress(Exception):  # A hook may have put anything into a field.
+        if encode(one) == encode(other):
+            return True
+    # The bytes also differ if a set has another order. An item of a dictionary counts as a level of its own.
+    return content_of(one, set(), 2 * DEPTH_MAX) == content_of(other, set(), 2 * DEPTH_MAX)
+
+
+def _differing_attributes(record: Any, copy: Any, compared: dict[int, object]) -> list[str]:
+    """Return the public attributes besides the fields that decoding has set, and that differ in the sender's record.
+
+    An attribute that decoding does not set is no silent loss, because the receiver gets an AttributeError. One that
+    refers to an enclosing record, as `line.parent` does, is left out because that record has been compared.
+    """
+    kind, own, arrived = type(copy), getattr(record, "__dict__", {}), getattr(copy, "__dict__", {})
+    compared[id(copy)] = copy
+    return [
+        name
+        for name in arrived
+        if name in own
+        and own[name] is not arrived[name]
+        and name not in fields_of(kind)
+        and id(arrived[name]) not in compared
+        and not is_exempt_attribute(kind, name)
+        and content_of(own[name], set()) != content_of(arrived[name], set())
+    ]
+
+
+def is_exempt_attribute(kind: type, name: object) -> bool:
+    """Whether an attribute need not arrive: it is private, or belongs to a descriptor such as a cached property."""
+    if not isinstance(name, str) or name.startswith("_"):
+        return True
+    member = getattr_static(kind, name, None)
+    return hasattr(type(member), "__get__") and not isfunction(member)
+
+
+@once_per_type
+def _fields_without_parameter(kind: Any) -> frozenset[str]:
+    """Return the fields with `init=False`, which a caller can only assign after the constructor has run."""
+    fields = (
+        dataclasses.fields(kind) if dataclasses.is_dataclass(kind) else getattr(kind, "__attrs_attrs__", ())
+    )
+    return frozenset(each.name for each in fields if not each.init)
+
+
+@once_per_type
+def _derived_attributes(kind: Any) -> frozenset[str]:
+    """Return the attributes that the methods which decoding runs compute from the record.
+
+    An example is `self.total = sum(self.prices)`. In contrast, `self.items = []` only gives an attribute its first value.
+    The values alone cannot tell these cases apart: after `prices.clear()`, a stale total also differs from an initial
+    one. So this reads the instructions of the hooks, and of the methods that they name.
+    """
+    names, derived = list(HOOKS), set[str]()
+    for name in names:
+        for function in (unwrap(each) for base in kind.__mro__ if isfunction(each := vars(base).get(name))):
+            derived.update(_derived_in(function))
+            names += [each for each in function.__code__.co_names if each not in names]
+    return frozenset(derived)
+
+
+def _derived_in(function: Any) -> Iterator[str]:
+    """Yield the attributes that a function assigns from its variables, or uses again after an assignment."""
+    steps = list(get_instructions(function))
+    uses = Counter(step.argval for step in steps if step.opname.endswith("_ATTR"))
+    for at, step in enumerate(steps):
+        if step.opname != "STORE_ATTR":
+            continue
+        start = at
+        while start > 0 and (steps[start - 1].line_number or 0) >= (step.line_number or 0):
+            start -= 1
+        # Each target of the statement loads the record itself. One instruction can load two variables.
+        statement = " ".join(each.opname for each in steps[start : at + 1])
+        variables = statement.count("LOAD_FAST") + statement.count("LOAD_DEREF")
+        if variables > statement.count("STORE_ATTR") or uses[step.argval] > 1:
+            yield step.argval
+
+
+def _reads_clock(factory: Any) -> bool:
+    names = factory.__code__.co_names if isfunction(factory) else (getattr(factory, "__name__", ""),)
+    return not _CLOCKS.isdisjoint(names)

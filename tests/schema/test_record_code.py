@@ -1,0 +1,123 @@
+"""The sender compares a record with its decoded copy, if decoding runs code of the user."""
+
+from dataclasses import dataclass, field
+from datetime import datetime
+from decimal import Decimal
+from uuid import UUID
+
+import attrs
+import pytest
+
+from tests.facade.records.kinds import CHANGED, INVENTED, WHOLE, Stamped, Taxed, changed, view
+from totora import InvalidRequest
+from totora.raft.wire.entries import EntryCodec
+
+
+def arriving(hint, value):
+    codec = EntryCodec(hint, warn=pytest.fail)
+    return codec.decode(codec.encode(value))
+
+
+@pytest.mark.parametrize("name", CHANGED | INVENTED)
+def test_record_that_would_change_is_refused(name):
+    hint, make = (CHANGED | INVENTED)[name]
+    with pytest.raises(InvalidRequest, match="another value"):
+        arriving(hint, make())
+
+
+@pytest.mark.parametrize("name", WHOLE)
+def test_ordinary_record_is_accepted(name):
+    hint, make = WHOLE[name]
+    value = make()
+    assert view(arriving(hint, value)) == view(value)
+
+
+def test_default_from_a_clock_is_refused_although_it_changes_rarely():
+    with pytest.raises(InvalidRequest, match=r"Stamped.second"):
+        arriving(Stamped, {})
+    assert arriving(Stamped, {"second": 5}) == Stamped(5)
+
+
+def test_stored_entry_is_never_refused():
+    """Commands that every node executes use a codec without these checks, and so does a replay."""
+    codec = EntryCodec(Taxed)
+    assert codec.decode(codec.encode(Taxed(100))).cents == 144
+
+
+DEFAULT_TAGS = ["new"]
+
+
+@dataclass
+class Contact:
+    email: str
+    tags: list[str] = field(default_factory=DEFAULT_TAGS.copy)
+
+    def __post_init__(self):
+        self.email = self.email.lower()
+
+
+def test_plain_data_arrives_as_the_constructor_would_make_it():
+    assert arriving(Contact, {"email": "Ann@Example.org"}) == Contact("Ann@Example.org")
+
+
+@dataclass
+class Cart:
+    prices: list[int]
+
+    def __post_init__(self):
+        self.total = sum(
+            self.prices,
+        )
+        self._index()
+
+    def _index(self):
+        count = len(self.prices)
+        self.count = count
+        self.positions = {}
+        for at, price in enumerate(self.prices):
+            self.positions[price] = at
+
+
+def test_stale_derived_attributes_are_derived_again():
+    cart = arriving(Cart, changed(Cart([7]), prices=[]))
+    assert (cart.total, cart.count, cart.positions) == (0, 0, {})
+
+
+@dataclass
+class Form:
+    price: Decimal
+    weight: float
+    at: datetime
+    keys: set[UUID]
+    contact: Contact
+
+    def __post_init__(self):
+        assert self.weight > 0
+
+
+def test_conversion_by_the_decoder_is_no_change():
+    form = Form(0.1, 2, "2026-05-01T00:00:00Z", [UUID(int=1), UUID(int=1)], {"email": "ann@example.org"})
+    assert arriving(Form, form).keys == {UUID(int=1)}
+
+
+@attrs.define
+class Price:
+    cents: int
+
+    def __attrs_post_init__(self):
+        self.cents += 20
+
+
+def test_hook_of_attrs_is_checked():
+    with pytest.raises(InvalidRequest, match=r"Price.cents would arrive with another value"):
+        arriving(Price, Price(100))
+
+
+@attrs.define
+class Seat:
+    row: int = attrs.field(converter=lambda row: row + 1, validator=attrs.validators.gt(0))
+    _cache: dict[str, int] = attrs.field(factory=dict, init=False)
+
+
+def test_converters_and_private_fields_of_attrs_are_no_change():
+    assert arriving(Seat, changed(Seat(1), _cache={"a": 1})) == Seat(1)
