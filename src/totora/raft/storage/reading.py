@@ -117,16 +117,14 @@ def _walk(
     first_index: LogIndex,
     last_index: LogIndex,
 ) -> Generator[Batch]:
-    header = extent.header
+    salt, number = extent.header.salt, extent.header.number
     data, base = memoryview(b""), offset
     while True:
-        if offset - base + RECORD_HEADER_BYTES > len(data):
-            data, base = memoryview(file.pread(READ_BYTES, offset)), offset
-        length = int.from_bytes(data[offset - base + 8 : offset - base + 12], "little")
-        end = offset + RECORD_HEADER_BYTES + length
-        if end - base > len(data) and end <= file.size():
-            data, base = memoryview(file.pread(max(READ_BYTES, end - offset), offset)), offset
-        record = read_record(data, offset - base, header.salt, header.number, offset)
+        record = read_record(data, offset - base, salt, number, offset)
+        if record is None:
+            # Usually, the record only extends beyond the data that was read so far.
+            data, base = _read_from(file, offset), offset
+            record = read_record(data, 0, salt, number, offset)
         if record is None:
             raise damage(disk, extent, offset)
         offset = record.end
@@ -144,6 +142,16 @@ def _walk(
             yield batch
         if batch.last_index >= last_index:
             return
+
+
+def _read_from(file: File, offset: int) -> memoryview:
+    """Read `READ_BYTES` of a segment from the record at `offset` on, or that whole record if it is larger."""
+    data = file.pread(READ_BYTES, offset)
+    size_bytes = RECORD_HEADER_BYTES + int.from_bytes(data[8:12], "little")
+    # The length is not verified yet, so a damaged one must not cause a read beyond the end of the file.
+    if size_bytes > len(data) and offset + size_bytes <= file.size():
+        data = file.pread(size_bytes, offset)
+    return memoryview(data)
 
 
 def damage(disk: Disk, extent: Extent, offset: int, *, has_successor: bool = False) -> StorageError:

@@ -112,16 +112,16 @@ def read_record(data: memoryview, at: int, salt: int, segment: int, offset: int)
     end = start + length
     if magic != salt or end > len(data):
         return None
-    payload = data[start:end]
-    protected = payload[:BATCH_HEADER_BYTES] if kind == RecordType.BATCH else payload
+    has_body = kind == RecordType.BATCH and length > BATCH_HEADER_BYTES
     # The checksum is computed from the header as it is stored, so that it also covers the reserved bytes.
-    seed = zlib.crc32(data[at + 8 : start], zlib.crc32(_POSITION.pack(segment, offset)))
+    protected = data[at + 8 : start + BATCH_HEADER_BYTES if has_body else end]
+    seed = zlib.crc32(_POSITION.pack(segment, offset))
     if zlib.crc32(protected, seed) != checksum:
         return None
     known = _TYPES.get(kind)
     if known is None:
         return None
-    return Record(known, offset, offset + end - at, synced, commit_index, payload)
+    return Record(known, offset, offset + end - at, synced, commit_index, data[start:end])
 
 
 def is_of_later_version(data: bytes, at: int, salt: int, segment: int, offset: int) -> bool:
