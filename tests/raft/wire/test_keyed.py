@@ -1,5 +1,6 @@
 """From `Rule.KEYED_RESULTS` on, the checksum of a result ties each value to its key or field."""
 
+import zlib
 from collections import Counter, OrderedDict
 from dataclasses import dataclass
 from datetime import UTC, date, datetime
@@ -12,8 +13,8 @@ import msgspec
 import pydantic
 import pytest
 
-from totora.raft.wire.results import TypedResult
-from totora.rules import Rule
+from totora.raft.wire.results import KeptOutcome, TypedResult, encode_results
+from totora.rules import RULES, Rule
 from totora.state.apply.batches import encode_outcomes
 
 
@@ -44,6 +45,10 @@ class Won(Plain, tag=True):
 
 
 class Lost(Plain, tag=True):
+    pass
+
+
+class Empty(msgspec.Struct, tag=True):
     pass
 
 
@@ -163,6 +168,38 @@ def test_result_of_the_leader_has_the_checksum_of_its_value():
 def test_result_that_cannot_be_decoded_has_a_checksum():
     results = [encoded({Plain(1, 2): number}) for number in range(10)]
     assert len(set(map(digest, results))) > 5
+
+
+def many_results(pair, place):
+    """Return a batch of results that have one class, unless they are encoded."""
+    return [PLACES[place](PAIRS[pair](number, 90)) for number in range(11, 51)]
+
+
+@pytest.mark.parametrize("place", PLACES)
+def test_checksums_of_a_large_batch_are_those_of_its_results(place):
+    """The records of such a batch take another path, which handles one field of all of them at a time."""
+    odd = [None, True, 1.0, 2.5, b"a", Level.HIGH, [1], Won(1, 2), Model(), 1 << 63]
+    batches = [
+        *(many_results(pair, place) for pair in PAIRS),
+        [PLACES[place](value) for value in odd * 2],
+        [PLACES[place](value) for value in [*odd * 2, encoded({Plain(1, 2): 3})]],
+        [PLACES[place](Renamed(1, 2, third)) for third in [3, msgspec.UNSET] * 10],
+        [Empty()] * 20,
+        [KeptOutcome(encode_results([number]), number) for number in range(20)],
+    ]
+    for results in batches:
+        assert list(encode_outcomes(results, RULES)[1]) == list(map(digest, results)), results[0]
+
+
+@pytest.mark.parametrize(
+    ("rules", "checksum"), [(0, 3018877720), (Rule.MARKS, 3615899631), (Rule.KEYED_RESULTS, 1345083374)]
+)
+def test_checksums_of_large_batches_are_a_format(rules, checksum):
+    """The numbers are those of release 0.19.0."""
+    batches = [many_results(pair, place) for pair in PAIRS for place in PLACES]
+    batches.append(["text", b"bytes", None, True] * 5)
+    encodings = [msgspec.msgpack.encode(encode_outcomes(results, rules)) for results in batches]
+    assert zlib.crc32(b"".join(encodings)) == checksum
 
 
 def test_checksums_are_a_format():
