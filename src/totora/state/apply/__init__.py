@@ -18,6 +18,7 @@
 - `query_runner`: runs the queries of a state machine, one at a time and step by step.
 - `query_scheduler`: decides when the queries of a state machine run, so that neither they nor the commands starve.
 - `query_source`: what queries in threads need from a state.
+- `runs`: lets an applier replay consecutive batches of commands in one pass.
 - `stages`: the stages of an applier.
 - `threaded_queries`: runs the queries that may be slow, on a version of the state.
 - `timekeeping`: the time of a state machine, which is the age of the log.

@@ -155,11 +155,30 @@ class ExecutedBatches:
 
     def end(self, first_index: LogIndex, outcomes: list[object], moment: Moment | None) -> None:
         progress = self._progress
-        progress.batch_count += 1
         if moment is not None and moment.renewals == len(outcomes):
             self._end_renewals()
         else:
             progress.changed_index, progress.quiet_until_ns = progress.command_index, 0
+        self._keep_results(first_index, outcomes)
+        if self._run.has_omitted_result:
+            self._run.has_omitted_result = False
+            progress.digests.restart()
+        self._calls.applied(first_index, outcomes)
+
+    def end_within_run(self) -> None:
+        """End a batch of a custom state machine whose results no caller awaits, while `apply` goes on (`Runs`)."""
+        progress = self._progress
+        first_index, outcomes = progress.first_index, progress.outcomes
+        progress.changed_index = progress.command_index = self.last_index
+        self._keep_results(first_index, outcomes)
+        progress.first_index = self.last_index + 1
+        # The list is emptied instead of replaced, because `apply` still appends to it.
+        outcomes.clear()
+
+    def _keep_results(self, first_index: LogIndex, outcomes: list[object]) -> None:
+        """Keep the results of a batch for callers that repeat their requests, and their digests for comparisons."""
+        progress = self._progress
+        progress.batch_count += 1
         try:
             results, digests = encode_outcomes(outcomes, self._local.rules)
         except MemoryError as error:
@@ -168,10 +187,6 @@ class ExecutedBatches:
             )
         self._local.state.kept.add(first_index, results)
         progress.digests.applied(first_index, digests, map(type, outcomes))
-        if self._run.has_omitted_result:
-            self._run.has_omitted_result = False
-            progress.digests.restart()
-        self._calls.applied(first_index, outcomes)
 
     def _end_renewals(self) -> None:
         """Finish applying a batch whose commands have only renewed leases.
