@@ -53,6 +53,11 @@ class Story:
         logs = self._logs()
         return {other for other in logs if logs[other] == logs[id]}
 
+    def first_index(self, id: int) -> int:
+        """Return the index at which the player now begins the log of this node."""
+        changes = page_data(self._recording.lines, (), (), {})["logs"]
+        return 1 + [base for _, node, _, base, _ in changes if node == id and base is not None][-1]
+
     def _logs(self) -> dict[int, set[tuple[int, int]]]:
         """Return the index and term of each node's entries. They come from the trace, because a node may be down."""
         servers = {id: Server(self._cluster.ids) for id in self._cluster.ids}
@@ -349,16 +354,30 @@ def snapshot(cluster: Cluster, story: Story) -> None:
     for letter in "abcdefgh":
         cluster.propose(letter + 1_000 * " ", at=leader)
     cluster.advance(0.15)
-    assert all(story.shows(f"{id} has a snapshot") for id in cluster.others(away))
-    assert all(cluster.status(id).first_index > needed for id in cluster.others(away))
+    first, last = cluster.status(leader).first_index, cluster.status(leader).last_index
+    assert needed < first < last
+    assert all(
+        story.first_index(id) == cluster.status(id).first_index == first for id in cluster.others(away)
+    )
+    assert all(story.shows(*2 * [f"{id} has a snapshot"]) for id in cluster.others(away))
     story.note(
-        f"Node {away} was down while the others appended entries, wrote a snapshot of their state, and removed the entries in it."
+        f"While node {away} was down, the others wrote two snapshots of their state. "
+        f"They removed entries 1 to {first - 1}, which the older snapshot contains."
     )
     cluster.start(away)
     cluster.expect(lambda: cluster.status(away).first_index > needed, "it has a snapshot", within=30)
     cluster.settle()
-    assert story.shows(f"{away} starts", f"{away} is offered a snapshot", f"{away} installs a snapshot")
-    story.note(f"Node {away} is back. The entries that it needs are gone, so it got the snapshot.")
+    assert story.first_index(away) == cluster.status(away).first_index == first
+    assert story.shows(
+        f"{away} starts",
+        f"{away} is offered a snapshot",
+        f"{away} installs a snapshot up to entry {first - 1}",
+        f"{away} appends entries {first} to {last}",
+    )
+    story.note(
+        f"Node {away} is back, and needed removed entries. So it got the snapshot up to entry {first - 1}, "
+        f"and then entries {first} to {last} from the leader's log."
+    )
     cluster.propose("i", at=leader)
     cluster.settle()
     assert story.holders("i") == {1, 2, 3}

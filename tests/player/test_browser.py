@@ -103,6 +103,29 @@ def election(tmp_path_factory):
     return file.as_uri()
 
 
+@pytest.mark.parametrize("name", ["#lanes span:nth-child(3)", "#logs tr:last-child th b"])
+def test_click_on_a_name_goes_to_the_next_event_of_that_node(page, election, name):
+    page.size(1280, 800)
+    page.open(election)
+    page.press("Home")
+    for event in page.run("[...new Set(run.rows)].filter(event => run.at[event] === 3).slice(0, 2)"):
+        middle = "(box => [box.x + box.width / 2, box.y + box.height / 2])"
+        page.click(*page.run(f"{middle}(document.querySelector({name!r}).getBoundingClientRect())"))
+        assert page.run("current") == event
+
+
+def test_search_counts_heartbeats_only_while_they_are_shown(page, election):
+    page.size(1280, 800)
+    page.open(election)
+    page.press("/")
+    page.type("AppendEntries")
+    without = page.text("found")
+    page.click_on("routine")
+    assert int(page.text("found")) > int(without)
+    page.click_on("routine")
+    assert page.text("found") == without
+
+
 ARROWS = """{
   // Take the lines from the drawing, so that the test does not repeat how the player computes them.
   const { ctx } = timeline, lines = [];

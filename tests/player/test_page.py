@@ -39,6 +39,28 @@ def test_each_explanation_is_one_sentence() -> None:
 
 
 @pytest.mark.slow
+def test_each_log_begins_where_that_of_its_node_does() -> None:
+    """A node keeps the entries of its newest snapshot, and a restarted node may receive a snapshot."""
+    recording = Recording()
+    settings = Settings(segment_bytes=4 << 10, snapshot_bytes=4 << 10)
+    with Cluster(3, seed=1, settings=settings, record=recording) as cluster:
+        leader = cluster.start().leader()
+        away = max(cluster.others(leader))
+        for number in range(24):
+            if number == 4:
+                cluster.kill(away)
+            elif number == 18:
+                cluster.start(away)
+            cluster.propose(1_000 * "a", at=leader)
+            cluster.advance(0.3)
+            changes = data_of(make_page(recording.lines, title="run"))["logs"]
+            bases = {id: base for _, id, _, base, _ in changes if base is not None}
+            for id in cluster.others(away) if 4 <= number < 18 else cluster.ids:
+                assert bases[id] + 1 == cluster.status(id).first_index
+        assert min(bases.values()) > 10
+
+
+@pytest.mark.slow
 def test_lost_late_and_duplicate_messages_are_distinguished() -> None:
     """Datagrams are lost, delayed and duplicated. Most of them arrive normally."""
     records: list[Record] = []

@@ -443,9 +443,24 @@ CAPTIONS: Final[dict[str, Caption]] = {
         "change",
         "{node} has a snapshot up to entry {snapshot}",
         "Node {node} has written its state up to entry {snapshot} to a snapshot, and may remove these "
-        "entries from its log.",
+        "entries from its log later.",
         "section 7",
         "raft.core.snapshots.snapshotted",
+    ),
+    "snapshot_compacts": Caption(
+        "change",
+        "{node} has a snapshot up to entry {snapshot}, and removes the entries up to {compacted}",
+        "Node {node} has written its state up to entry {snapshot} to a snapshot, and removes the entries up "
+        "to {compacted} from its log.",
+        "section 7",
+        "raft.core.snapshots.snapshotted",
+    ),
+    "compacts": Caption(
+        "change",
+        "{node} removes the entries up to {compacted}",
+        "Node {node} removes the entries up to {compacted} from its log, because a snapshot contains them.",
+        "section 7",
+        "raft.core.snapshots.compact",
     ),
     "offered": Caption(
         "change",

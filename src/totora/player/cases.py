@@ -193,8 +193,9 @@ def _local_event(
     """Explain a step that no message explains."""
     after = server.state
     if record.event in ("snapshotted", "snapshot_fetched") and record.snapshot is not None:
-        name = "snapshot" if record.event == "snapshotted" else "installed"
-        return name, {"snapshot": record.snapshot[0]}
+        name = "snapshot_compacts" if record.compacted else "snapshot"
+        values = {"snapshot": record.snapshot[0], "compacted": record.compacted}
+        return name if record.event == "snapshotted" else "installed", values
     if after.role == "leader" and record.voters and entries:
         name = "commits_members" if after.commit_index > before.commit_index else "members"
         return name, {"entries": entries}
@@ -212,6 +213,8 @@ def _local_event(
         return "read_asked_by_follower", {}
     if record.reads:
         return "reads_leased" if record.leased else "reads", {"read": record.reads[0][1]}
+    if record.compacted:
+        return "compacts", {"compacted": record.compacted}
     match record.event:
         case "persisted":
             return "written", {}

@@ -56,8 +56,13 @@ class Server:
                 self.matches[step.node] = self.writes.pop(token)
         if step.role != "leader":
             self.matches.clear()
-        if step.event == "snapshotted" and step.snapshot is not None:
-            return LogChange(step.last_index, step.snapshot[0], [])
+        change = self._written(step)
+        if step.compacted is None:
+            return change
+        return (change or LogChange(step.last_index, None, []))._replace(base=step.compacted)
+
+    def _written(self, step: Step) -> LogChange | None:
+        """Apply the write of a step to the log, and return that change, if there is one."""
         if (wrote := step.wrote) is None:
             return None
         self.writes[wrote.token] = step.last_index

@@ -87,6 +87,7 @@ function showRoutine() {
   timeline.layout();
   if (!isShown(current)) current = Math.max(run.next(current, -1, isShown), run.rows[0] ?? 0);
   choose(current);
+  search(0);  // Only the shown events count as found.
 }
 
 const KEYS = {
@@ -112,6 +113,11 @@ addEventListener('keydown', pressed => {
 // A control would keep the focus after a click, and take the next space. `detail` is 0 if a key has pressed it.
 addEventListener('click', click => {
   if (click.detail && click.target.matches('button, summary, #routine')) at('timeline').focus({ preventScroll: true });
+});
+// A click on the name of a node, above its lane or beside its log, goes to the next event of that node.
+addEventListener('click', click => {
+  const { node } = click.target.dataset;
+  if (node !== undefined) jump(event => run.at[event] === Number(node) && isShown(event), 1);
 });
 at('back').onclick = () => { pause(); step(-1); };
 at('forward').onclick = () => { pause(); step(1); };

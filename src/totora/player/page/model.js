@@ -4,7 +4,7 @@ const LOST = 1, LATE = 2, TWICE = 3, OPEN = 4, REJECTED = 5;
 const ROLE = 0, TERM = 1, COMMIT = 5;
 const CHUNK = 64;
 
-// The log of one node: spans [first index, last index, term], and the last index of its snapshot.
+// The log of one node: spans [first index, last index, term], and the last index that it has removed.
 class Log {
   base = 0;
   spans = [];

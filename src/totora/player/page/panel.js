@@ -79,14 +79,16 @@ class Panel {
     const { names, joiners } = this.run, [role, term, voted] = state ?? ['not started'], cell = element('th', undefined, role);
     cell.scope = 'row';
     const isOutside = role === 'follower' && term === 0 && joiners.includes(id);
-    cell.append(element('b', names.get(id)), isOutside ? ' not added' : ' ' + role);
+    const name = element('b', names.get(id));
+    name.dataset.node = id;
+    cell.append(name, isOutside ? ' not added' : ' ' + role);
     if (state) cell.append(element('small', `term ${term}` + (voted === null ? '' : `, vote ${names.get(voted) ?? voted}`)));
     cell.title = [...cell.childNodes].map(part => part.textContent.trim()).join(', ');
     return cell;
   }
 
   entry(log, index, commit) {
-    if (index <= log.base) return Object.assign(element('td', 'S', 'snapshot'), { title: `snapshot up to entry ${log.base}` });
+    if (index <= log.base) return Object.assign(element('td', 'S', 'snapshot'), { title: `the entries up to ${log.base} are only in a snapshot` });
     const term = log.termAt(index), key = `${index}.${term}`;
     if (term === undefined) return element('td');
     const label = this.run.labels[key] ?? this.run.internal[key];

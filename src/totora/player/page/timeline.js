@@ -83,6 +83,7 @@ class Timeline {
       if (lane % step) return [];
       const name = document.createElement('span');
       name.textContent = this.run.names.get(id);
+      name.dataset.node = id;
       name.style.left = this.x(lane) + 'px';
       name.style.maxWidth = room + 'px';
       name.style.fontSize = 12 * Math.min(1, room / 18) + 'px';
