@@ -41,17 +41,22 @@ def address(tmp_path_factory):
     for folder, text in SEARCHED.items():
         (source / folder).mkdir()
         (source / folder / "searched.md").write_text(text)
+    (source / "appendix/guide").mkdir()
+    (source / "appendix/guide/jobs.md").write_text("# Queues and background jobs\n\nThey may use Django.\n")
+    (source / "guide/writers.md").write_text("# Writers\n\nThey wait in a queue.\n")
     shutil.copy(ROOT / "docs/demo.svg", source)
     (source / "guide/demo.md").write_text("# Demo\n\n![The demo](../demo.svg)\n")
     # The links of this page lead to pages that are not built, and its text would add a result to the search.
     alternatives = (ROOT / "docs/guide/alternatives.md").read_text("utf-8")
     alternatives = re.sub(r"\]\([^)]*\)", "](searched.md)", alternatives).replace("Django", "Flask")
     (source / "guide/alternatives.md").write_text(alternatives, "utf-8")
+    urls = "| before | with totora |\n|---|---|\n| `sqlite+aiosqlite:///app.db` | `sqlite+totora://?timeout=20` |"
+    (source / "guide/urls.md").write_text(f"# URLs\n\n{urls}\n")
     for directive, names in ("run", RUNS), ("source-table", TABLES):
         for name in names:
             text = f"# {name}\n\n{SPACE}\n\n```{{{directive}}} {name}\n```\n\n{SPACE}\n"
             (source / "guide" / f"{name}.md").write_text(text)
-    (source / "index.md").write_text("# Site\n\n```{toctree}\n:glob:\n\n*/*\n```\n")
+    (source / "index.md").write_text("# Site\n\n```{toctree}\n:glob:\n\n*/**\n```\n")
     subprocess.run([sys.executable, "-m", "sphinx", "-qW", "-c", ROOT / "docs", source, site], check=True)
     with ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=site)) as server:
         Thread(target=server.serve_forever).start()
@@ -75,6 +80,14 @@ class Site:
         self.open(name, size)
         self.page.run("document.querySelector('iframe').scrollIntoView({behavior: 'instant'})")
         self.page.wait("frames[0].document.documentElement?.dataset.ready === 'yes'")
+
+    def search(self, query):
+        """Return the paths of the pages that the search finds, in their order."""
+        self.page.call("Page.navigate", url=f"{self._address}/search.html?q={query}")
+        self.page.wait("document.querySelector('.search-summary')?.textContent.includes('finished')")
+        return self.page.run(
+            "[...document.querySelectorAll('ul.search > li > a')].map(link => link.pathname)"
+        )
 
     def player(self, script):
         """Return the value of an expression in the player."""
@@ -207,17 +220,31 @@ def test_phone_shows_the_message_of_each_event(site):
     assert hidden == []
 
 
-def test_search_finds_the_guide_before_the_appendix_and_the_internals(site, address):
-    site.page.call("Page.navigate", url=f"{address}/search.html?q=Django")
-    site.page.wait("document.querySelector('.search-summary')?.textContent.includes('finished')")
-    found = site.page.run("[...document.querySelectorAll('ul.search > li > a')].map(link => link.pathname)")
+def test_search_finds_the_guide_before_the_appendix_and_the_internals(site):
+    found = site.search("Django")
+    assert found.index("/reference/searched.html") < found.index("/appendix/guide/jobs.html")
     folders = [path.split("/")[1] for path in found if path.endswith("/searched.html")]
     assert folders[:2] == ["guide", "reference"]
     assert set(folders[2:]) == {"appendix", "design"}
 
 
-def test_phone_shows_all_columns_of_the_alternatives(site):
-    site.open("alternatives", (360, 780))
+def test_search_finds_the_appendix_first_for_its_own_subject(site):
+    found = site.search("queue")
+    assert found.index("/appendix/guide/jobs.html") < found.index("/guide/writers.html")
+
+
+def test_excerpt_of_the_search_omits_the_link_of_a_run(site):
+    site.open("election", DESKTOP)
+    label = "getComputedStyle(document.querySelector('.only-light a'), '::after').content"
+    assert site.page.run(label) == '"Open in a page of its own"'
+    assert site.search("election")[0] == "/guide/election.html"
+    site.page.wait("document.querySelector('ul.search > li:first-child .context')")
+    assert "Open in" not in site.page.run("document.querySelector('ul.search').textContent")
+
+
+@pytest.mark.parametrize("name", ["alternatives", "urls"])
+def test_phone_shows_all_columns_of_a_table(site, name):
+    site.open(name, (360, 780))
     hidden = "(table => table.scrollWidth - table.clientWidth)(document.querySelector('.table-wrapper'))"
     assert site.page.run(hidden) == 0
 
