@@ -1,6 +1,7 @@
 """The live page in a real browser: it shows the leader, a failover, the loss of its own node, and text as text."""
 
 import asyncio
+import re
 from pathlib import Path
 
 import pytest
@@ -142,6 +143,41 @@ def test_idle_link_to_a_node_that_the_leader_has_dropped_does_not_count(three_no
 def test_leader_that_does_not_report_its_age_is_shown_without_one(page):
     show_changed_state(page, "{leader_since_s: null}")
     page.wait("$('summary').textContent.startsWith('in term')")
+
+
+def test_only_events_of_other_days_have_a_date(page):
+    events = (
+        "[new Date(2020, 2, 4), new Date()].map(date => ({time_s: date / 1000, level: 'info', text: 'it'}))"
+    )
+    show_changed_state(page, f"{{events: {events}}}")
+    page.wait("$('events').rows[0].cells[1].textContent === 'it'")
+    today, old = page.run("[...$('events').rows].map(row => row.cells[0].textContent)")
+    assert "2020" in old
+    assert not re.search(r"\d{4}", today)
+
+
+def test_commands_are_code_and_ids_stay_on_one_line(page):
+    text = "a transaction (ID 1-17) is slow; `totora terminate 1-17` ends `<b>it</b>`"
+    events = f"[{{time_s: 0, level: 'info', text: {text!r}}}]"
+    show_changed_state(page, f"{{problems: [{text!r}], events: {events}}}")
+    page.wait("$('problems').textContent.includes('1-17')")
+    assert page.text("problems") == text.replace("`", "")
+    codes = "[...document.querySelectorAll('code')].map(code => code.textContent)"
+    assert page.run(codes) == 2 * ["totora terminate 1-17", "<b>it</b>"]
+    lines = "[...document.querySelectorAll('.id')].map(id => id.getClientRects().length)"
+    for width in range(200, 400, 10):
+        page.size(width, 780)
+        assert page.run(lines) == [1, 1, 1, 1]
+
+
+def test_page_of_a_removed_node_does_not_blame_the_cluster(three_nodes):
+    nodes, open_page = three_nodes
+    removed = nodes.leader()[0] % 3 + 1
+    page = open_page(removed)
+    assert nodes("members", "remove", str(removed)).code == 0
+    page.wait("!document.title.includes('leads')")
+    assert page.text("title") == f"Node {removed} was removed from the cluster"
+    assert "open the page of a member" in page.text("summary")
 
 
 def test_cards_show_what_their_titles_say(page):

@@ -64,6 +64,7 @@ def test_status_log_and_errors_name_a_holder_that_keeps_writers_waiting():
         writers = [asyncio.ensure_future(each) for each in writes]
         await world.sleep(2)
         assert leader.running.status().waiting_writers == 2
+        assert "2 writers wait now" in faults_at(leader)[0]
         with pytest.raises(sqlite3.OperationalError, match=f"^database is locked: {named}"):
             await writers[0]
         with pytest.raises(Overloaded, match=named):
@@ -72,13 +73,30 @@ def test_status_log_and_errors_name_a_holder_that_keeps_writers_waiting():
         # The writers have given up, but the operator must still learn why.
         assert leader.running.status().waiting_writers == 0
         (fault,) = faults_at(leader)
-        assert f"`totora terminate {holder.id}`" in fault
+        assert "has kept writers waiting" in fault
+        assert f"0 writers wait now; `totora terminate {holder.id}`" in fault
         (event,) = logged(world, "write_lock_held")
         assert holder.id in event.fields["why"]
         assert "SELECT" not in fault + event.fields["why"]
         await job.commit()
         await world.sleep(1)
         assert (holder_at(leader), faults_at(leader)) == (None, [])
+        (event,) = logged(world, "write_lock_freed")
+        assert f"(ID {holder.id}), which has given up the write lock" in event.fields["why"]
+
+
+def test_log_says_that_a_reported_holder_was_rolled_back_for_being_idle():
+    @play()
+    async def _(world, client, leader, follower):
+        job = await appending(await client(leader.id), 1)
+        id = holder_at(leader).id
+        writer = world.task(append(follower.machine, 2, timeout_s=10))
+        await keep_busy(world, job, 4)
+        await writer
+        await world.sleep(1)
+        held, freed = [each for each in leader.running.events() if each.event.startswith("write_lock")]
+        assert f"`totora terminate {id}`" in held.fields["why"]
+        assert f"has rolled back a transaction (ID {id}), because it was idle" in freed.fields["why"]
 
 
 def test_transaction_that_has_ended_before_its_turn_is_not_called_a_method(monkeypatch):

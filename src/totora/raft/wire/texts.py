@@ -31,6 +31,11 @@ def printable(text: str) -> str:
     return "".join(char if char.isprintable() else repr(char)[1:-1] for char in text)
 
 
+def describe_waiting(writers: int) -> str:
+    """Return how many writers wait for the write lock, as in "2 writers wait"."""
+    return "1 writer waits" if writers == 1 else f"{writers:,} writers wait"
+
+
 def describe_holder(holder: LockHolder) -> str:
     """Return a sentence about the holder of the write lock, without its statement."""
     client = "" if holder.client is None else f" of {holder.client}"

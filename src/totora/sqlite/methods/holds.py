@@ -29,6 +29,7 @@ class Hold:
     process: the process that has begun a transaction, in its own words. It is empty until its first statement.
     statement: its latest statement, still with all literals.
     termination: who has terminated it, as in "was terminated by ann", or "" if nobody has.
+    loss: why the leader has rolled a transaction back by itself, as in "it was idle for 4 s", or "" if it has not.
     has_written: whether it has ended with changes, which take effect once its entry is committed.
 
     `WriteLock` sets the last three attributes only if it needs them:
@@ -38,7 +39,7 @@ class Hold:
     logged_index: a log index at which its entry is certain to be committed, or None if that is not known yet.
     """
 
-    id = process = statement = termination = ""
+    id = process = statement = termination = loss = ""
     has_written = False
     seen_ns: int | None = None
     logged_index: LogIndex | None = None
@@ -122,7 +123,7 @@ class Holds:
 
     def _again(self, call: Call | int) -> Hold | None:
         if (hold := self.named.get(call)) is not None:
-            hold.is_open, hold.has_written = True, False
+            hold.is_open, hold.has_written, hold.loss = True, False, ""
             hold.seen_ns = hold.logged_index = None
         return hold
 

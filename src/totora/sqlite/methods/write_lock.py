@@ -15,7 +15,7 @@ from ...raft.node.health.metrics import Metric, gauge
 from ...raft.node.health.state_health import Fault
 from ...raft.session.forwarded import ClientRef
 from ...raft.wire.client import Termination
-from ...raft.wire.texts import describe_holder, printable
+from ...raft.wire.texts import describe_holder, describe_waiting, printable
 from ...state.replica.context import Context
 from ...types import LockHolder
 from ...version_numbers import program_of
@@ -51,7 +51,10 @@ class WriteLock:
         self._numbers: Final = count(1)
         self._is_taken = False
         self._reported: Hold | None = None
-        """The last holder that has kept writers waiting for long. It is a fault even after they have given up."""
+        """The holder that has kept writers waiting for long, until its end is logged.
+
+        It is a fault even after the writers have given up.
+        """
         self.waiting_writers = 0
         self._longest_wait_ns = 0
         self._next_sample_ns = 0
@@ -80,7 +83,9 @@ class WriteLock:
         return now_ns - seen_ns
 
     def review(self, waits: Callable[[], Iterable[tuple[int, int]]]) -> None:
-        """Count the waiting writers, and log a long holder once while they wait. Call this at each tick of the node.
+        """Count the waiting writers, and log a long holder once while they wait, and again after its end.
+
+        Call this at each tick of the node.
 
         waits: returns pairs of a number of writers, and the nanoseconds for which they have waited.
         """
@@ -88,7 +93,11 @@ class WriteLock:
             self._next_sample_ns, found = now_ns + SAMPLE_NS, list(waits())
             self.waiting_writers = sum(writers for writers, _ in found)
             self._longest_wait_ns = max((waited_ns for _, waited_ns in found), default=0)
-        if (hold := self._holder()) is None or self._age_ns(hold) < LONG_NS or hold is self._reported:
+        hold = self._holder()
+        if (ended := self._reported) is not None and ended is not hold:
+            self._reported = None
+            self._context.log("info", "write_lock_freed", why=_words_of_end(ended))
+        if hold is None or self._age_ns(hold) < LONG_NS or hold is self._reported:
             return
         # During a migration, the leader sends all commands back to their clients, so it cannot count them.
         if self.waiting_writers or hold is self._holds.of_migration:
@@ -143,7 +152,10 @@ class WriteLock:
     def _words_of_fault(self, hold: Hold) -> str:
         holder = self._describe(hold)
         remedy = f"; `totora terminate {holder.id}` rolls it back" if hold.is_open else ""
-        return f"keeps writers waiting: {describe_holder(holder)}{remedy}"
+        if hold is self._holds.of_migration:  # Its writers wait at their clients, and are not counted.
+            return f"keeps writers waiting: {describe_holder(holder)}{remedy}"
+        waiting = describe_waiting(self.waiting_writers)
+        return f"has kept writers waiting: {describe_holder(holder)}, and {waiting} now{remedy}"
 
     def faults(self) -> Iterator[Fault]:
         if (hold := self._holder()) is not None and hold is self._reported:
@@ -211,3 +223,9 @@ class WriteLock:
             return hold is not self._holder()
         session, sequence = hold.call
         return (known := summary.sessions.get(session)) is not None and sequence < known.next_sequence
+
+
+def _words_of_end(hold: Hold) -> str:
+    """Describe the end of a holder, so that an operator who reads the log does not try to terminate it."""
+    words = f"no longer waits for {hold.name} (ID {hold.id}), which has given up the write lock"
+    return f"has rolled back {hold.name} (ID {hold.id}), because {hold.loss}" if hold.loss else words
