@@ -12,7 +12,8 @@ from collections.abc import Iterable, Sequence
 from concurrent.futures import ProcessPoolExecutor, as_completed
 from typing import Final, NamedTuple
 
-from tests.mutants import BUGS, Bug
+from tests.mutants.bug import Bug
+from tests.mutants.catalogue import BUGS
 from tests.mutants.hunt import Catch, hunt, runs_allowed
 from tests.mutants.named_tests import problem_of
 from totora.sim.workers import Workers

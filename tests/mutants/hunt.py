@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import Final
 
-from tests.mutants import BUGS
 from tests.mutants.bug import InvalidPatch
+from tests.mutants.catalogue import BUGS
 from totora.sim.faults import FAULTS
 from totora.sim.simulation import Plan, simulate
 

@@ -11,7 +11,8 @@ from typing import Final
 
 import pytest
 
-from tests.mutants import BUGS, Bug
+from tests.mutants.bug import Bug
+from tests.mutants.catalogue import BUGS
 from totora.errors import RaftError
 
 __all__ = ["ROOT", "locations", "problem_of"]

@@ -9,9 +9,9 @@ from functools import partial
 
 import pytest
 
-from tests.mutants import AREAS, BUGS, Bug
 from tests.mutants import __main__ as command_line
-from tests.mutants.bug import InvalidPatch
+from tests.mutants.bug import Bug, InvalidPatch
+from tests.mutants.catalogue import AREAS, BUGS
 from tests.mutants.hunt import FREQUENT, Catch, hunt
 from tests.mutants.named_tests import ROOT, locations
 from totora.raft.core import quorum
@@ -29,6 +29,18 @@ def test_command_runs_the_named_tests_of_a_bug():
     ended = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert ended.returncode == 0, ended.stdout + ended.stderr
     assert "1 of 1 named tests detect their bug" in ended.stdout
+
+
+@pytest.mark.slow
+def test_other_tests_are_collected_although_the_bugs_cannot_be_imported():
+    """A bug names classes and functions of the source, so renaming one breaks the import of its area."""
+    others = [path for path in (ROOT / "tests").rglob("*.py") if path.parent.name not in ("mutants", "bugs")]
+    users = [path for path in others if "tests.mutants" in path.read_text("utf-8")]
+    assert users
+    program = "import sys, pytest; sys.modules['tests.mutants.bugs'] = None; sys.exit(pytest.main())"
+    command = [sys.executable, "-c", program, "--collect-only", "-q", *users]
+    ended = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert ended.returncode == 0, ended.stdout + ended.stderr
 
 
 @pytest.mark.parametrize("failing", [None, "run_tests", "run_quick_tests", "run_searches"])

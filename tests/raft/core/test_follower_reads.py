@@ -2,10 +2,10 @@
 
 import pytest
 
-from tests.mutants import BUGS
 from totora.raft.core import effects as fx
 from totora.raft.core import events as ev
 from totora.trace.spec.specification import Specification, Violation
+lazy from tests.mutants.catalogue import BUGS
 
 from .changes import ask, wanted
 from .cluster import Cluster, chosen
