@@ -136,7 +136,7 @@ def test_queries_of_a_failed_group_get_separate_errors(end):
         if end == "refusal":
             probe.applier(node).gate.restrict(refusal="in doubt", is_held=False)
         else:
-            probe.applier(node).gate.restrict(refusal=None, is_held=True)
+            probe.hold_calls(node)
             await world.stop_all()
         futures.append(node.query(Ask(20)))
         errors = await asyncio.gather(*futures, return_exceptions=True)

@@ -33,6 +33,7 @@ class Gate:
         instead of the next one. None: never.
     on_command: called for each command that the state machine of a workload executes.
     on_stored: called after each command of a user's stored machine, because a crash can cut a batch there.
+    after_step: called after each callback of the process, apart from one that runs within another.
     stand_ins: the clocks and random numbers of its commands. It is None if the process is not a node.
     """
 
@@ -43,6 +44,7 @@ class Gate:
         self.effects = 0
         self.on_command: Callable[[], None] = lambda: None
         self.on_stored: Callable[[], None] = lambda: None
+        self.after_step: Callable[[], None] = lambda: None
         self.stand_ins: StandIns | None = None
         self._on_crash = on_crash
         self._waiting: tuple[list[Callable[[], object]], list[Callable[[], object]]] = [], []
@@ -65,6 +67,8 @@ class Gate:
             callback()
         finally:
             _INSIDE.reset(token)
+        if token.old_value is not self:
+            self.after_step()
 
     def allow_effect(self) -> bool:
         """Count an effect of the node, and return whether it takes place. `crash_after` can crash the node before any effect."""

@@ -215,11 +215,10 @@ def test_quarantine_ends_the_job_although_the_node_still_leads():
 
 def test_job_ends_even_if_the_same_token_is_back_before_it_runs():
     async def close_and_open(node):
-        gate = probe.applier(node).gate
         with pytest.raises(LeaseLost):  # noqa: PT012
             async with node.leading() as first:
-                gate.restrict(refusal=None, is_held=True)
-                gate.restrict(refusal=None, is_held=False)
+                probe.hold_calls(node)
+                probe.hold_calls(node, is_held=False)
                 await forever()
         async with node.leading() as second:
             assert second.token == first.token
@@ -340,9 +339,9 @@ def test_body_that_causes_the_loss_and_ends_at_once_leaves_no_cancellation_behin
     async def close_gate(node):
         with pytest.raises(LeaseLost):
             async with node.leading():
-                probe.applier(node).gate.restrict(refusal=None, is_held=True)
+                probe.hold_calls(node)
         await asyncio.sleep(1)
-        probe.applier(node).gate.restrict(refusal=None, is_held=False)
+        probe.hold_calls(node, is_held=False)
 
     with Cluster(1, machine=Count) as cluster:
         cluster.start().call(close_gate)

@@ -182,11 +182,11 @@ def test_client_gets_its_answer_at_the_commit_unless_the_state_decides_it() -> N
             applier.resume()
             assert await repeated == "note 1"
 
-            applier.gate.restrict(refusal=None, is_held=True)
+            probe.hold_calls(leader.running)
             doubtful = desk.note(9)
             await world.sleep(0.5)
             assert not doubtful.done()
-            applier.gate.restrict(refusal=None, is_held=False)
+            probe.hold_calls(leader.running, is_held=False)
             assert await doubtful == "note 9"
 
             for host in world.hosts.values():
