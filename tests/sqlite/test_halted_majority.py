@@ -280,7 +280,7 @@ DAMAGES = (
     "DELETE FROM orders WHERE id = (SELECT max(id) FROM orders)",
     "DELETE FROM orders WHERE id = (SELECT min(id) FROM orders)",
     "DELETE FROM orders",
-    "INSERT INTO orders (name) VALUES (hex(randomblob(8)))",
+    "INSERT INTO orders (name) VALUES ('5F3A9C0E71B2D846')",
     "UPDATE orders SET id = id + 1000",
     "UPDATE orders SET name = name || '?'",
 )
