@@ -1,5 +1,7 @@
 """The simulator notices a gate for calls that was not brought up to date."""
 
+import asyncio
+
 import pytest
 
 from tests.machinery import probe
@@ -36,8 +38,11 @@ def open_despite_a_cause(node):
     ("mistake", "words"), [(hold_without_a_cause, "holds its calls"), (open_despite_a_cause, "serves calls")]
 )
 def test_stale_gate_ends_the_run(mistake, words):
+    async def make_mistake(node):
+        mistake(node)
+        await asyncio.sleep(2)
+
     with Cluster(1, machine=Total) as cluster:
         cluster.start().settle()
-        mistake(cluster.world.hosts[1].running)
         with pytest.raises(AssertionError, match=f"{AGREES}: node 1 {words}"):
-            cluster.advance(2)
+            cluster.call(make_mistake)
