@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack, suppress
 import msgspec
 import pytest
 
-from tests.mutants import BUGS, seeded_bug
+from tests.mutants import seeded_bug
 from totora import (
     CommandFailed,
     ConfigurationError,
@@ -25,6 +25,7 @@ from totora.raft.session import proposals
 from totora.sim import Cluster, Plan, World, simulate
 from totora.sim.workloads.flood import COMMAND_S, Press
 from totora.sim.workloads.leader_jobs import JobCluster, NoteRows, Notes
+lazy from tests.mutants.catalogue import BUGS
 
 
 class Site:
