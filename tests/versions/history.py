@@ -239,6 +239,18 @@ class History:
     # -- changes of the members
 
     async def _request(self, add, remove, tries=1):
+        """Like `_request_change`, but restart the waiting nodes and ask again if a refusal advises that."""
+        refusal = await self._request_change(add, remove, tries)
+        if refusal is None or "restart" not in refusal:
+            return refusal
+        self.site.tell(f"refused: {refusal}")
+        self.site.stop_writes()
+        await self._restart_waiting_nodes()
+        if "restart" in ((refusal := await self._request_change(add, remove, tries)) or ""):
+            raise Broken("remedy", f"the change is refused again: {refusal}")
+        return refusal
+
+    async def _request_change(self, add, remove, tries):
         """Ask for a change, switch off the hosts that are no members then, and return the refusal if there is one."""
         site, refusal = self.site, None
         for _ in range(tries):
@@ -301,6 +313,7 @@ class History:
         refusal = await self._request(add, remove)
         await site.require_service()
         if refusal is None:
+            site.resume_writes()
             return
         site.tell(f"refused: {refusal}")
         if not self._has_mixed:

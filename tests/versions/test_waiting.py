@@ -1,6 +1,7 @@
 """If every node executes the commands, a node with another Python or SQLite than most voters executes no new ones."""
 
 import itertools
+import re
 from contextlib import suppress
 from dataclasses import replace
 
@@ -10,7 +11,15 @@ from tests.versions.backups import take_backup
 from tests.versions.hosts import NEW, NEW_PYTHON, NEW_SQLITE, OLD, PATCHED_SQLITE, Installed
 from tests.versions.kinds import KINDS, InMemory
 from tests.versions.site import RECOVERY_S, Site
-from totora import ConfigurationError, LeaseLost, RaftError, Settings, SnapshotFailed, Unavailable
+from totora import (
+    ChangeFailed,
+    ConfigurationError,
+    LeaseLost,
+    RaftError,
+    Settings,
+    SnapshotFailed,
+    Unavailable,
+)
 from totora.sim import World
 from totora.sim.world import SEGMENT_BYTES
 from totora.state.fingerprint import environment
@@ -228,6 +237,50 @@ def test_other_sqlite_does_not_concern_a_machine_in_memory(play):
 
 def test_methods_never_wait(play):
     play(METHODS, require_full_service, (NEW_PYTHON, OLD, OLD))
+
+
+# -- old commands
+
+
+@both_kinds
+@pytest.mark.parametrize("remedy", ["the former versions", "accept_replay"])
+def test_crash_of_all_nodes_needs_the_former_versions_or_an_option(play, kind, remedy):
+    """No node has saved the effect of the last commands, and their results do not reveal that it would differ."""
+
+    async def scenario(site):
+        for _ in range(3):
+            assert await site.write([3])
+        for host in site.hosts.values():
+            host.lose_power(fate="lost")
+        await site.start_members(lambda _: NEW)
+        assert not await site.serves(15)
+        index = max(map(int, re.findall(r"accept_replay=(\d+)", " ".join(await endings(site)))))
+        await site.end(site.up)
+        if remedy == "accept_replay":
+            site.world.settings, site.acknowledged = replace(site.world.settings, accept_replay=index), {}
+        await site.start_members(lambda _: NEW if remedy == "accept_replay" else OLD)
+        await require_full_service(site)
+
+    async def endings(site):
+        await site.sleep(8)
+        return [str(await host.running.stopped()) for host in site.hosts.values() if not host.up]
+
+    play(kind, scenario)
+
+
+# -- changes of the members
+
+
+@both_kinds
+def test_change_that_leaves_only_waiting_voters_is_refused_with_the_remedy(play, kind):
+    async def scenario(site):
+        site.resume_writes()
+        await restart(site, 1, NEW)
+        with pytest.raises(ChangeFailed, match="stop all programs that write, restart node 1"):
+            await site.hosts[3].running.members.change([], [2, 3])
+        await site.require_service()
+
+    play(kind, scenario)
 
 
 # -- writes that an operator cannot stop

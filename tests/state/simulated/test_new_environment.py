@@ -119,9 +119,12 @@ stops = pytest.mark.parametrize("stop", [Cluster.stop, Cluster.kill, lose_unsync
 @stops
 @pytest.mark.parametrize("size", [1, 3])
 @pytest.mark.parametrize(("change", "machine"), CASES)
-def test_equal_results_start_without_an_option(change, machine, size, stop, monkeypatch):
+def test_equal_results_are_served(change, machine, size, stop, monkeypatch):
     with cluster_of(size, machine) as cluster:
         acknowledged = upgrade(cluster, change, monkeypatch, amount=2, stop=stop)
+        if stop is not Cluster.stop and machine is not WithoutSnapshots and change != "an unknown Python":
+            # Equal results do not show that the state is equal, so a replay after a crash needs this declaration.
+            cluster.world.settings = replace(cluster.world.settings, mixed_versions=True)
         cluster.start().advance(10)
         assert [cluster.query(None, at=id) for id in cluster.ids] == [acknowledged] * size
         assert cluster.apply(1) == acknowledged + 1

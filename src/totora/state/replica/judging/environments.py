@@ -11,10 +11,14 @@ from ....raft.core.batch import Batch, Kind
 from ....raft.core.configuration import Configuration
 from ....raft.core.messages import StateReport
 from ....raft.core.quorum import has_quorum
+from ....raft.core.roles import Leader
 from ....types import NodeId
 from ....version_numbers import program_of
+from ...apply.checksum_entries import ChecksumEntry
 from ...fingerprint.environment import environment_of
 from ..context import Context
+from ..evidence.former_environment import FormerEnvironment
+from ..repairing.verdict import is_flagged
 from .replay_judge import ReplayJudge
 
 WHY_WAITING: Final = (
@@ -25,6 +29,11 @@ WHY_WAITING: Final = (
 )
 
 
+def _is_original(report: StateReport) -> bool:
+    """Whether a member has the acknowledged effect of all commands that it has reached, and takes new ones."""
+    return report.is_trusted and not (is_flagged(report) or report.is_waiting)
+
+
 class Environments:
     """Knows the environments of the members, and makes this node wait if commands must run in another one.
 
@@ -32,6 +41,7 @@ class Environments:
     ready, and lets no further host be stopped. It waits until its next start, because only a start checks the missed
     commands, as a replay.
 
+    own_report: returns what this node tells the members.
     ask_members: exchanges reports with the connected members.
     on_waiting: called when the node begins to wait.
     """
@@ -39,16 +49,16 @@ class Environments:
     def __init__(
         self,
         context: Context,
+        former: FormerEnvironment,
         replay: ReplayJudge,
+        own_report: Callable[[], StateReport],
         ask_members: Callable[[], None],
         on_waiting: Callable[[], None],
     ) -> None:
-        self._context, self._raft, self._replay = context, context.raft, replay
-        self._ask_members, self._on_waiting = ask_members, on_waiting
+        self._context, self._raft, self._former, self._replay = context, context.raft, former, replay
+        self._own_report, self._ask_members, self._on_waiting = own_report, ask_members, on_waiting
         self._own: Final = environment_of(context.program)
-        settings = context.settings
-        runs_commands = self._own != 0 and not context.local.runs_once(settings)
-        self._is_enabled: Final = runs_commands and not settings.mixed_versions
+        self._is_enabled: Final = former.matters
         self.is_waiting = False
         self._reports: dict[NodeId, StateReport] = {}
         """The last report of each member. It is dropped when the member connects, because it may have restarted."""
@@ -75,14 +85,17 @@ class Environments:
         if self._is_enabled:
             self._reports[peer] = report
             self._cleared_for = None
+            self._review_originals()
             if self._is_foreign(self._environment_at(self._raft.leader_id)):
                 self._replay.suspect_environment()
             if self._is_undecided:
                 self._context.applier.wake()
 
-    def passed_checksums(self, program: int) -> None:
-        """Note that the log has checksums of this program, which may therefore have executed the replayed commands."""
-        if self._is_enabled and self._is_foreign(environment_of(program)):
+    def passed_checksums(self, entry: ChecksumEntry) -> None:
+        """Note a checksum entry of the log, whose program may have executed the replayed commands."""
+        if self._is_enabled and self._former.is_foreign(entry.program):
+            if entry.digests and not entry.is_replayed:
+                self._former.note(entry.program, entry.first_index + len(entry.digests) - 1)
             self._replay.suspect_environment()
 
     def restored(self) -> None:
@@ -92,7 +105,11 @@ class Environments:
 
     def tick(self) -> None:
         """Repeat the exchange of reports while somebody depends on it, because a report may get lost."""
-        if self._is_enabled and (self.is_waiting or self._is_undecided or self._unreported):
+        if not self._is_enabled:
+            return
+        self._review_originals()
+        is_changing = isinstance(role := self._raft.role, Leader) and role.quorum_check is not None
+        if self.is_waiting or self._is_undecided or is_changing or self._unreported:
             self._ask_members()
         if self._is_undecided:
             self._context.applier.wake()
@@ -115,10 +132,9 @@ class Environments:
 
     @property
     def _unreported(self) -> set[NodeId]:
-        """The connected voters whose report is missing. A voter without a state machine sends none."""
-        raft = self._raft
-        connected = {id for id in self._voters & raft.state.linked if raft.state.had_machine[id]}
-        return connected - self._reports.keys()
+        """The connected members whose report is missing. A member without a state machine sends none."""
+        state = self._raft.state
+        return {id for id in state.linked if state.had_machine[id] and id not in self._reports}
 
     def _has_majority(self, environment: int, *, default: int = 0) -> bool:
         """Whether most voters have this environment. Those that wait or have not reported count for `default`."""
@@ -129,7 +145,7 @@ class Environments:
     @property
     def _lacks_reports(self) -> bool:
         """Whether a report is missing that could change the decision about a command."""
-        unreported = self._unreported
+        unreported = self._unreported & self._voters
         return self._raft.leader_id in unreported or (bool(unreported) and not self._has_majority(self._own))
 
     def _decide(self, batch: Batch) -> Literal["execute", "wait", "undecided"]:
@@ -146,6 +162,21 @@ class Environments:
             # applies, so that a command never runs in both environments.
             return "wait" if self._reports[leader_id].applied_index >= batch.first_index else "undecided"
         return "wait" if any(self._has_majority(each, default=of_leader) for each in others) else "execute"
+
+    def _review_originals(self) -> None:
+        """Tell the core which members would go on serving the acknowledged values, so that a change keeps one of them."""
+        reports = {id: each for id, each in self._reports.items() if id in self._raft.state.linked}
+        is_mixed = any(each.is_waiting or self._former.is_foreign(each.program) for each in reports.values())
+        originals, possible, waiting = set[NodeId](), set[NodeId](), set[NodeId]()
+        if is_mixed or self.is_waiting or self._unreported - self._voters:
+            reports[self._raft.id] = self._own_report()
+            waiting = {id for id, each in reports.items() if each.is_waiting}
+            originals = {id for id, each in reports.items() if _is_original(each)}
+            if self._raft.id in originals:
+                # The next command of this node would make the members with another environment wait.
+                originals = {id for id in originals if self._environment_at(id) == self._own}
+            possible = self._unreported
+        self._context.engine.note_originals(frozenset(originals), frozenset(possible), frozenset(waiting))
 
     # -- the applier
 
@@ -181,8 +212,11 @@ class Environments:
 
     def _note_replay(self, batch: Batch) -> None:
         """Make sure that the outcome of this old batch is verified if it may have run in another environment."""
-        if self._is_foreign(self._environment_at(self._raft.leader_id)):
+        leader = self._reports.get(self._raft.leader_id or 0)
+        if leader is not None and self._former.is_foreign(leader.program):
             self._replay.suspect_environment()
+            if _is_original(leader):
+                self._former.note(leader.program, self._raft.commit_index)
         if batch.kind != Kind.ENTRIES and self._context.local.time.passes:
             self._context.applier.report_expiry(batch)
 
