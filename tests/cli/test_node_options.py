@@ -24,3 +24,24 @@ def test_migration_timeout_comes_from_flag_variable_or_program(words, variable, 
     assert found == [
         Settings(migration_timeout_s=timeout_s, marked_migration_timeout_s=variable and timeout_s)
     ]
+
+
+@pytest.mark.parametrize(
+    ("words", "variable", "in_program", "expected"),
+    [
+        ([], None, False, False),
+        ([], "1", False, True),
+        (["--mixed-versions"], None, False, True),
+        ([], None, True, True),
+    ],
+)
+def test_mixed_versions_come_from_flag_variable_or_program(words, variable, in_program, expected):
+    found = []
+
+    @click.command()
+    @node_options
+    def command(**values):
+        found.append(NodeOptions(**values).settings(Settings(mixed_versions=in_program)).mixed_versions)
+
+    CliRunner().invoke(command, words, env={"TOTORA_MIXED_VERSIONS": variable}, catch_exceptions=False)
+    assert found == [expected]

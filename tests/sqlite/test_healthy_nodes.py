@@ -73,7 +73,7 @@ def test_harmless_things_at_all_nodes_cause_no_rebuild_halt_or_changed_row(shop)
 
 
 def test_steps_for_a_new_operating_system_keep_the_rows_also_in_a_rebuild(shop):
-    steps = guide("compatibility").partition("### Stop all writes")[2].partition("\n## ")[0]
+    steps = guide("upgrade").partition("## Restart all nodes together")[2].partition("\n## ")[0]
 
     def follow(word):
         for line in block(steps, "sh", word).splitlines():

@@ -25,7 +25,7 @@ WHY_WAITING: Final = (
     "it executes no new commands, because other voters have another Python or SQLite, which may compute other values. "
     "Stop all programs that write and restart this node, or restart all nodes together with the same versions. If "
     "your results do not depend on those versions, restart this node with --mixed-versions or "
-    "Settings(mixed_versions=True) (docs/guide/compatibility.md#upgrade-python-and-msgspec)"
+    "Settings(mixed_versions=True) (docs/guide/upgrade.md#a-node-executes-no-new-commands)"
 )
 
 
