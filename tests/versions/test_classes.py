@@ -8,9 +8,10 @@ from tests.cli.in_process import invoke
 from tests.versions.backups import take_backup
 from tests.versions.hosts import NEW_PYTHON, OLD, Installed
 from tests.versions.site import Site
-from totora import Dict, Replicated, Settings, Transactional, command
+from totora import Replicated, Settings, Transactional, command
 from totora.etcd.store.store import Store
 from totora.machines import Objects
+from totora.objects import Dict
 from totora.sim import Cluster
 from totora.sim.world import SEGMENT_BYTES
 
@@ -26,9 +27,7 @@ class Till(Transactional):
 
 
 class PlainTill(Replicated):
-    def __init__(self):
-        super().__init__()
-        self.total = 0
+    total: int = 0
 
     @command
     def add(self, amount: int) -> None:
@@ -54,7 +53,7 @@ def add(kind):
 
 
 def set_key(cluster):
-    cluster.attach(Dict(str)).set.wait("key", "value")
+    cluster.attach(Dict(str)).put.wait("key", "value")
 
 
 @pytest.mark.parametrize(

@@ -23,32 +23,33 @@ class FormerEnvironment:
     def __init__(self, context: Context, audit: AuditKeeper, opened: Opened) -> None:
         self._context, self._audit, self._incarnation = context, audit, opened.incarnation
         settings = context.settings
-        runs_commands = environment_of(context.program) != 0 and not context.local.runs_once(settings)
+        self._own: Final = environment_of(context.program)
+        runs_commands = self._own != 0 and not context.local.runs_once(settings)
         self.matters: Final = runs_commands and not settings.mixed_versions
         self.program, self._last_index = 0, 0
         """The program with the other versions, and the last entry that it may have executed. Both are 0 without one."""
         if not self.matters:
             return
-        audit.environment = EnvironmentRecord(context.program)
+        audit.environment = EnvironmentRecord(self._own)
         record, run = _stored_record(opened), opened.audit.stored.last_run
         if record.former_index > opened.start_index:
             # The last start has not got past those commands. After a return to their versions, nothing is left to note.
-            self.note(record.former_program, record.former_index)
+            self.note(record.former_versions, record.former_index)
         elif run is not None and run.has_stopped and run.incarnation == opened.incarnation - 1:
-            self.note(record.program, run.applied_index)
+            self.note(record.versions, run.applied_index)
         else:
             # A crash may have undone the effect of any entry in the log.
-            self.note(record.program, context.raft.log.last_index)
+            self.note(record.versions, context.raft.log.last_index)
 
     def is_foreign(self, program: int) -> bool:
         """Whether this fingerprint is known to have another Python or SQLite than this node."""
-        return environment_of(program) not in (0, environment_of(self._context.program))
+        return environment_of(program) not in (0, self._own)
 
     def note(self, program: int, last_index: LogIndex) -> None:
         """Record that this program may have executed the commands up to `last_index`, if its versions are others."""
         if self.matters and self.is_foreign(program) and last_index > self._last_index:
             self.program, self._last_index = program, last_index
-            self._audit.environment = EnvironmentRecord(self._context.program, program, last_index)
+            self._audit.environment = EnvironmentRecord(self._own, environment_of(program), last_index)
 
     def includes(self, index: LogIndex) -> bool:
         """Whether the command at `index` may have run with other versions, and no operator has accepted a replay."""
@@ -68,4 +69,4 @@ def _stored_record(opened: Opened) -> EnvironmentRecord:
     """Return the record of the previous start. Without one, as after release 0.19.0, the saved state names the program."""
     stored = opened.audit.stored
     saved = stored.history or opened.origin.label
-    return stored.environment or EnvironmentRecord(0 if saved is None else saved.program)
+    return stored.environment or EnvironmentRecord(0 if saved is None else environment_of(saved.program))
