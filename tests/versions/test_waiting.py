@@ -248,7 +248,8 @@ def test_crash_of_all_nodes_needs_the_former_versions_or_an_option(play, kind, r
     """No node has saved the effect of the last commands, and their results do not reveal that it would differ."""
 
     async def scenario(site):
-        for _ in range(3):
+        # A power failure loses a random number of transactions. With this many, each node on disk loses some.
+        for _ in range(12):
             assert await site.write([3])
         for host in site.hosts.values():
             host.lose_power(fate="lost")
