@@ -1,17 +1,14 @@
 """A node takes a snapshot at its first start with another SQLite, so that a rebuild gives the rows that it had."""
 
-from contextlib import suppress
-
 import pytest
 
 from tests.machinery import probe
 from tests.machinery.sqlite_versions import NEW, OLD, versioned_start
 from tests.sqlite.machines import without_stored_values
 from tests.sqlite.words import Words, add, start_all, words
-from totora import ConfigurationError, Settings, Unavailable, query
+from totora import ConfigurationError, Settings, query
 from totora.sim import World
 from totora.state.stored import engine_snapshot
-from totora.state.stored.failures import FileChanged
 
 pytestmark = pytest.mark.slow
 
@@ -76,11 +73,12 @@ class Generated(Words):
 
 
 @pytest.mark.parametrize("size", [1, 3])
-@pytest.mark.parametrize("loss", ["before the start", "after a stop", "while running"])
+@pytest.mark.parametrize("loss", ["before the start", "after a stop"])
 def test_new_sqlite_gives_no_caller_other_generated_values_from_an_old_snapshot(monkeypatch, loss, size):
     """Every snapshot here is like those of release 0.18.0, also the one that follows the change of SQLite.
 
-    loss: when node 1 loses its file, counted from its start with the new SQLite.
+    loss: when node 1 loses its file, counted from its start with the new SQLite. `test_old_snapshots.py` has the loss
+        while it runs.
     """
     start, snapshot = versioned_start(monkeypatch), Generated.snapshot
     monkeypatch.setattr(Generated, "snapshot", lambda self: without_stored_values(snapshot(self)))
@@ -95,13 +93,6 @@ def test_new_sqlite_gives_no_caller_other_generated_values_from_an_old_snapshot(
         if loss != "before the start":
             await start(host, NEW)
             await world.sleep(3)
-        if loss == "while running":
-            change = FileChanged("another program has removed the file")
-            probe.replica(host.running).context.local.on_file_changed(change)
-            await world.sleep(3)
-            with suppress(Unavailable):  # This rebuild flags the rows, and no copy has the values.
-                assert await host.machine.minors() == [OLD]
-            return
         if host.up:
             await host.stop()
         host.machine_files.replace({})

@@ -49,6 +49,8 @@ class SqliteHooks(NamedTuple):
         release 0.18.0 or earlier. Any thread may call this one too.
     would_compute_values: whether a restore of the given parts would have to compute those columns. Any thread may call
         this one too.
+    watch_computing: call the given function before a file with such computed values replaces the present one. Any thread
+        may call this one too.
     hide_file: keep other programs from reading the file. If some are connected, that needs a copy of the file, and so
         happens only if the argument allows the machine to reopen it.
     show_file: let other programs read the file.
@@ -75,6 +77,7 @@ class SqliteHooks(NamedTuple):
     restore_position: Callable[[], int]
     has_computed_values: Callable[[], bool]
     would_compute_values: Callable[[Iterator[bytes]], bool]
+    watch_computing: Callable[[Callable[[], None]], None]
     hide_file: Callable[[bool], None]
     show_file: Callable[[], None]
     visibility: Callable[[], Visibility]
@@ -101,6 +104,7 @@ NO_HOOKS: Final = SqliteHooks(
     restore_position=lambda: 0,
     has_computed_values=lambda: False,
     would_compute_values=lambda _: False,
+    watch_computing=lambda _: None,
     hide_file=lambda _: None,
     show_file=lambda: None,
     visibility=Visibility,
