@@ -88,6 +88,9 @@ async def require_full_service(site):
     for id in site.members:
         assert await site.write([id]), site.refusals[-1]
         assert await site.answers(id), site.refusals[-1]
+        assert site.hosts[id].running.status().unacknowledged == (), (
+            "nothing is left for an operator to check"
+        )
 
 
 @pytest.mark.parametrize(

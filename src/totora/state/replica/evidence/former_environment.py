@@ -55,6 +55,13 @@ class FormerEnvironment:
         """Whether the command at `index` may have run with other versions, and no operator has accepted a replay."""
         return self._context.settings.accept_replay < index <= self._last_index
 
+    def forget(self) -> None:
+        """Drop the record, because the node serves new commands. After a crash, its present versions are the former ones."""
+        if self._last_index:
+            self.program, self._last_index = 0, 0
+            self._audit.environment = EnvironmentRecord(self._own)
+            self._audit.write()
+
     async def record_stop(self) -> None:
         """Tell the next start how far this process has come. Later entries in its log have not run here."""
         if self.matters:

@@ -62,7 +62,7 @@ class Environments:
         self.is_waiting = False
         self._reports: dict[NodeId, StateReport] = {}
         """The last report of each member. It is dropped when the member connects, because it may have restarted."""
-        self._has_new_entry = False
+        self._has_new_entry = self._has_new_command = False
         self._is_undecided = False
         """Whether the applier stands before a batch until further reports arrive."""
         self._cleared_for: tuple[Configuration, NodeId | None, bool] | None = None
@@ -107,6 +107,7 @@ class Environments:
         """Repeat the exchange of reports while somebody depends on it, because a report may get lost."""
         if not self._is_enabled:
             return
+        self._review_former()
         self._review_originals()
         is_changing = isinstance(role := self._raft.role, Leader) and role.quorum_check is not None
         if self.is_waiting or self._is_undecided or is_changing or self._unreported:
@@ -198,7 +199,10 @@ class Environments:
         self._cleared_for = situation if decision == "execute" else None
         if decision == "wait":
             self._wait()
-        elif decision == "execute" and not is_new:
+        elif decision == "execute" and is_new:
+            self._has_new_command = True
+            self._review_former()
+        elif decision == "execute":
             self._note_replay(batch)
         return decision in ("execute", None)
 
@@ -219,6 +223,10 @@ class Environments:
                 self._former.note(leader.program, self._raft.commit_index)
         if batch.kind != Kind.ENTRIES and self._context.local.time.passes:
             self._context.applier.report_expiry(batch)
+
+    def _review_former(self) -> None:
+        if self._has_new_command and self._context.gate.is_open:
+            self._former.forget()
 
     def _wait(self) -> None:
         self.is_waiting = True
