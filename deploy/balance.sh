@@ -3,7 +3,7 @@
 # Installs HAProxy on HOST, with haproxy.cfg and the certificate of your site.
 set -euo pipefail
 . ./common.sh
-[ $# = 3 ] && [ -s "$2" ] && [ -s "$3" ] || fail "name a host, and the certificate and key of your site"
+[[ $# = 3 && $1 != -* ]] && [ -s "$2" ] && [ -s "$3" ] || fail "name a host, and the certificate and key of your site"
 balancer=root@$1
 
 ssh "$balancer" "command -v haproxy >/dev/null || { apt-get -qq update && apt-get -qq install haproxy; }"

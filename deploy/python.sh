@@ -39,7 +39,7 @@ choose_python() {
         on "$1" "readlink -m /srv/shop/.venv/bin/python"
     else
         echo "Installing Python $version on host $1." >&2
-        on "$1" "cd \$(mktemp -d -p /var/tmp); trap 'rm -r \$PWD' EXIT; umask 022; cat >install_python.py
+        on_as "$1" upload "cd \$(mktemp -d -p /var/tmp); trap 'rm -r \$PWD' EXIT; umask 022; cat >install_python.py
             python3 -m venv installer
             installer/bin/pip install --quiet $INSTALLER >&2
             installer/bin/python install_python.py /srv/pythons $version '${CONDA_MIRROR:-conda-forge}'" <install_python.py ||

@@ -38,13 +38,17 @@ for id in $IDS; do
     fresh+=$(on "$id" "[ -e /var/lib/totora/data ] || echo ' $id'")
 done
 [ -n "$origin$project" ] || fail "no host has release $release: name the folder that has your requirements.txt"
+[[ -z $origin || -z $NEWER_PYTHON ]] || fail "release $release exists and keeps its Python, so --newer-python needs a new name." \
+    "To copy this release to the hosts that lack it, leave out that option."
+begin_changes
 configure $fresh
 
 if [ -z "$origin" ]; then
     origin=$(building_host $fresh)
     python=$(choose_python "$origin" "$version")
-    in_project pack "$omitted" | on "$origin" "test ! -e $folder/.complete; rm -rf $folder; mkdir $folder; tar -x -C $folder"
-    on "$origin" "cd $folder
+    in_project pack "$omitted" |
+        on_as "$origin" upload "test ! -e $folder/.complete; rm -rf $folder; mkdir $folder; tar -x -C $folder"
+    on_as "$origin" upload "cd $folder
         echo $checksum >.checksum
         chown -R root:totora .
         '$python' -m venv .venv
@@ -57,7 +61,7 @@ fi
 
 for id in $IDS; do copy_release "$origin" "$id" "$release"; done
 require_same_python "$folder" "$origin" $IDS
-for id in $fresh; do on "$id" "ln -sfT $folder /srv/shop; sync /srv"; done
+for id in $fresh; do change "$id" "ln -sfT $folder /srv/shop; sync /srv"; done
 echo "All hosts${SKIP:+ except$SKIP} have release $release, on $(versions_in "$origin" "$folder")."
 # This check comes last, because a new host needs the release as it is.
 [ -z "$project" ] || [ "$(on "$origin" "cat $folder/.checksum")" = "$checksum" ] ||

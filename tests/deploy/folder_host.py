@@ -13,12 +13,12 @@ install() { command install $(echo "$@" | sed 's/-[og] totora//g'); }
 
 
 def on_host(root, text):
-    return re.sub(r"(?<![\w/])(?=/(?:etc|opt|srv|var|usr/local)/)", str(root), text)
+    return re.sub(r"(?<![\w/])(?=/(?:etc|opt|run|srv|var|usr/local)/)", str(root), text)
 
 
 def configure(desk, root, stand_ins=""):
     """Set up host 1 in this folder, as `switch.sh` does. stand_ins: further functions for `install.sh`."""
-    for name in "etc/profile.d", "etc/systemd/system", "usr/local/sbin", "opt", "srv/shop":
+    for name in "etc/profile.d", "etc/systemd/system", "usr/local/sbin", "opt", "run", "srv/shop":
         (root / name).mkdir(parents=True)
     for script in (desk.folder / "host").iterdir():
         functions = STAND_INS + stand_ins if script.name == "install.sh" else ""

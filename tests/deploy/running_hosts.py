@@ -21,7 +21,9 @@ SSH = r"""
 shift $(($# - 2))
 . "./host-${1#root@127.0.0.}/login"
 # It edits the command like `on_own_host`. The script's last pause is for the balancer, so it ends with a request.
-exec sh -c "$(printf '%s\n' "$2" | sed -E 's,(^|[^[:alnum:]_/])(/(etc|opt|srv|var|usr/local)/),\1${ROOT:?}\2,g
+[ ! -e "$ROOT/down" ] || exit 255
+# As with sshd, the command has a session of its own.
+exec setsid --wait sh -c "$(printf '%s\n' "$2" | sed -E 's,(^|[^[:alnum:]_/}])(/(etc|opt|run|srv|var|usr/local)/),\1${ROOT:?}\2,g
     s,127\.0\.0\.1:8080,${MONITOR:?},g
     s,sleep 3$,wait-for-a-request,')"
 """
@@ -31,10 +33,14 @@ cd "$ROOT"
 case $* in
 "is-enabled --quiet web") ;;
 "is-active --quiet web") test -e active ;;
+"is-active web" | daemon-reload | "stop totora-worker") ;;
+*" cron") exit 1 ;;
+"kill --kill-whom=main --signal=URG web") kill -URG "$(cat pid)" ;;
 "show --value -p MainPID web") cat pid ;;
-"start web" | "enable --now web")
+"start web"* | "enable --now web")
+    [ ! -e active ] || exit 0
     touch active
-    (sh unit || true; rm -f pid active) </dev/null >>journal 2>&1 &
+    (sh unit || true; rm -f pid active) </dev/null >>journal 2>&1 8<&- &
     ;;
 "stop web")
     while [ -e active ]; do
@@ -101,7 +107,7 @@ class RunningHosts(ExitStack):
 
     def _prepare(self, id, probe):
         root = self.roots[id]
-        for name in "etc/profile.d", "etc/systemd/system", "usr/local/sbin", "opt", "srv":
+        for name in "etc/profile.d", "etc/systemd/system", "usr/local/sbin", "opt", "run", "srv":
             (root / name).mkdir(parents=True)
         (root / "journal").touch()
         (root / "login").write_text(
@@ -135,7 +141,9 @@ class RunningHosts(ExitStack):
         return self.run(commands)
 
     def _stop(self):
-        self.run('. ./common.sh; for id in $IDS; do on $id "systemctl stop web" & done; wait')
+        self.run(
+            'rm -f host-*/down; . ./common.sh; for id in $IDS; do on $id "systemctl stop web" & done; wait'
+        )
         for id, root in self.roots.items():  # pytest shows this after a failure.
             sys.stdout.writelines(
                 f"host {id}: {line}" for line in (root / "journal").read_text().splitlines(True)
@@ -153,8 +161,8 @@ class RunningHosts(ExitStack):
         """Run a command of totora on the first host, and return its output."""
         return self.run(f". ./common.sh; on 1 {shlex.quote(f'as-service totora {words}')}")
 
-    def run(self, script):
-        """Run commands in the operator's folder, and return their output."""
+    def run(self, script, *, fails=False):
+        """Run commands in the operator's folder, and return their output. If they must fail, that includes their errors."""
         ended = subprocess.run(
             ["bash", "-e", "-c", script],
             cwd=self.desk.folder,
@@ -164,5 +172,5 @@ class RunningHosts(ExitStack):
             timeout=4 * HANG_S,
             check=False,
         )
-        assert ended.returncode == 0, ended.stdout + ended.stderr
-        return ended.stdout
+        assert bool(ended.returncode) == fails, ended.stdout + ended.stderr
+        return ended.stdout + ended.stderr * fails

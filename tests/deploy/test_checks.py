@@ -113,7 +113,8 @@ def test_deploy_migrates_unless_a_node_is_the_last_with_the_original_rows(tmp_pa
     why = f"{last.text} [reason={last.reason}]" if is_last else "node 2: its command has failed"
     folder = shutil.copytree(DEPLOY, tmp_path / "cluster")
     (folder / "environment").write_text(FOR_DJANGO)
-    (folder / "switch.sh").write_text("#!/bin/sh\necho switch")
+    with (folder / "switching.sh").open("a") as switching:
+        switching.write("switch_hosts() { echo switch; }")
     with (folder / "common.sh").open("a") as common:
         common.write("""
             on() {

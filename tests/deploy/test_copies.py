@@ -12,7 +12,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.deploy.folder_host import configure, on_host
-from tests.deploy.page import FOR_DJANGO, ON_HOSTS
+from tests.deploy.page import FOR_DJANGO
 from tests.machinery.hosts import done
 from tests.machinery.pages import ROOT, Terminal, block, guide
 from totora.types import format_address
@@ -174,9 +174,7 @@ def test_cluster_is_restored_from_s3_after_the_loss_of_its_host(desk, tmp_path, 
         newest = max(re.findall(r"[^/]+\.backup", follow("restic ls")))
         fetch = re.sub(r"[^/]+Z\.backup", newest, block(PAGE, "sh", "restic dump"))
         restore = (
-            block(ON_HOSTS, "sh", "totora restore monday")
-            .partition("chown")[0]
-            .replace("10.0.0.1:7000", address)
+            f"totora restore monday.backup --data /var/lib/totora/data --id 1 --address {address} --write"
         )
         terminal.run(f"(set -ea; . ./restic.env; {on_host(root, fetch + restore)})")
         terminal.run(start)

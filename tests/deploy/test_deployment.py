@@ -18,7 +18,7 @@ import pytest
 
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import TOTORA, environment
-from tests.deploy.page import BACKUP, DEPLOY, FOR_ALL, ON_HOSTS, unit_command
+from tests.deploy.page import DEPLOY, FOR_ALL, unit_command
 from tests.frameworks.recipe import COUNTING_STATE
 from tests.machinery.hosts import IDS, Network, done
 from tests.machinery.pages import block, guide
@@ -248,40 +248,3 @@ def test_documented_changes_of_members(hosts: dict[int, Host], tmp_path: Path) -
         assert hosts[1].voters() == voters
     hosts[2].run(READY)
     assert hosts[2].visit() == 2
-
-
-def test_documented_restore_and_recovery(hosts: dict[int, Host]) -> None:
-    def add_others(first: int) -> None:
-        hosts[first].start()  # `test_methods_service.py` runs the step that migrates first.
-        hosts[first].run(READY)
-        for id in set(IDS) - {first}:
-            start, add = block(ON_HOSTS, "sh", "members add").splitlines()
-            hosts[id].run(f"{start}\n{READY} --live")
-            hosts[first].run(add.replace("2", str(id)))
-        assert hosts[first].voters() == list(IDS)
-
-    hosts[1].run(block(BACKUP, "sh", "totora backup monday"))
-    assert hosts[1].visit() == 2
-    for host in hosts.values():
-        host.run(block(ON_HOSTS, "sh", "before-restore"))
-    for id in 2, 3:
-        hosts[id].start()  # Both hosts reboot in the middle of the procedure.
-    eventually_in_thread(
-        "the empty nodes wait instead of forming a cluster",
-        lambda: all("it is no member yet" in hosts[id].journal() for id in (2, 3)),
-    )
-    for id in 2, 3:
-        hosts[id].stop()
-    hosts[1].run(block(ON_HOSTS, "sh", "totora restore monday"))
-    add_others(1)
-    assert hosts[3].visit() == 2, "the visit after the backup is lost"
-
-    hosts[2].run(READY)
-    hosts[1].lose_disk()
-    hosts[3].run("systemctl stop web")
-    assert "its log ends at" in hosts[2].run(block(ON_HOSTS, "sh", "stop web\ntotora recover"))
-    assert "all checksums match" in hosts[2].run(block(guide("troubleshooting"), "sh", "totora verify"))
-    hosts[2].run(block(ON_HOSTS, "sh", "before-recovery"))
-    hosts[3].run(block(ON_HOSTS, "sh", "old-cluster"))
-    add_others(2)
-    assert hosts[1].visit() == 3

@@ -52,6 +52,18 @@ def test_replacement_adds_a_learner_only_if_its_host_is_one(desk):
         assert bool(desk.steps("--learner")) == (id == 3)
 
 
+@pytest.mark.parametrize("command", ["FAILING='3 *' ./replace.sh 2", "./replace.sh 2 --skip=3"])
+def test_absent_learner_does_not_block_the_replacement_of_a_voter(desk, command):
+    desk.write("environment-3", LEARNER)
+    assert "Host 3 is left out" in desk.run(command)
+    assert desk.steps("install.sh", "members add 2") == ["1 install.sh", "2 install.sh", "1 members add 2"]
+
+
+def test_replacement_names_its_host_if_that_is_unreachable(desk):
+    assert "host 2 is unreachable" in desk.run("FAILING='2 *' ./replace.sh 2", code=1)
+    assert not desk.steps("install.sh", "members")
+
+
 def test_first_start_takes_the_vote_of_a_learner(desk):
     desk.write("environment-3", LEARNER)
     desk.run("./start.sh --empty")

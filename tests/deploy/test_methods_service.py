@@ -67,13 +67,19 @@ class Site:
         self.on(1, "totora compare --timeout 60")
         return self.titles()
 
-    def finish_restore(self, migrate=""):
-        """Do the steps of a restore that follow the creation of the first node's directory."""
-        self.on(1, f"MIGRATE={shlex.quote(migrate)}\n" + block(ON_HOSTS, "sh", "MIGRATE"))
-        self.hosts.run(". ./common.sh; wait_until_ready 1")
-        for id in 2, 3:
-            self.on(id, block(ON_HOSTS, "sh", "members add").replace("2 10.0.0.2", f"{id} 10.0.0.{id}"))
-        self.hosts.run(". ./common.sh; wait_until_ready $IDS")
+    def restore(self, arguments="", variables="", *, fails=False):
+        """Confirm a restore with release 2, with further variables for that run. Returns its output."""
+        environment = self.hosts.desk.folder / "environment"
+        before = environment.read_text()
+        environment.write_text(before + variables)
+        try:
+            return self.hosts.run(f"echo yes | ./restore.sh 2 {arguments}", fails=fails)
+        finally:
+            environment.write_text(before)
+
+    def roles(self):
+        members = json.loads(self.hosts.totora("members list --json --timeout 60"))["members"]
+        return [each["role"] for each in members]
 
 
 @pytest.fixture(scope="module")
@@ -158,46 +164,99 @@ def test_deleted_rows_come_back(site):
     assert sorted(site.titles()) == expected
 
 
-def test_backup_is_restored(site):
+def test_backup_is_restored_with_the_role_of_each_host(site):
     expected = site.titles()
     site.on(1, block(BACKUP, "sh", "totora backup monday"))
     site.add("Lost")
-    for id in IDS:
-        site.on(id, block(ON_HOSTS, "sh", "before-restore"))
-    site.on(1, block(ON_HOSTS, "sh", "totora restore monday"))
-    site.finish_restore()
-    assert site.titles() == expected
+    site.hosts.desk.write("environment-3", "LEARNER=yes")
+    assert "The backup was taken at 20" in site.restore("monday.backup")
+    assert (site.titles(), site.roles()) == (expected, ["voter", "voter", "learner"])
+    assert all(list(root.glob("var/lib/totora/before-restore-*/*")) for root in site.hosts.roots.values())
+    site.hosts.run("rm environment-3")
+    site.hosts.totora("members promote 3 --timeout 60")
+
+
+def test_restore_changes_nothing_without_a_sound_backup_and_a_confirmation(site):
+    def nodes():
+        return [(root / "pid").read_text() for root in site.hosts.roots.values()]
+
+    before = nodes()
+    site.hosts.run("head -c -1 before-migration.backup >damaged.backup")
+    for arguments, words in (
+        ("damaged.backup", "is no backup"),
+        ("final.db", "is no backup"),
+        ("", "name a backup file"),
+    ):
+        assert words in site.restore(arguments, fails=True)
+    assert "WILL BE LOST" in site.hosts.run("echo y | ./restore.sh 2 before-migration.backup", fails=True)
+    assert nodes() == before
+
+
+def test_second_run_continues_a_restore_and_keeps_later_writes(site):
+    """The first run fails in the migrations, and the second when the site serves. Then host 3 is lost."""
+    expected = site.titles()
+    site.on(1, "totora backup --timeout 60 tuesday.backup")
+    assert "unfinished" in site.restore("tuesday.backup", "MIGRATE=false", fails=True)
+    assert (site.hosts.roots[1] / "etc/totora/paused").exists()
+    assert "a restore is unfinished" in site.hosts.run("./switch.sh 2", fails=True)
+    site.hosts.run("mv certs/node-2.key .")
+    assert "Adding host 2" in site.restore("tuesday.backup", fails=True)
+    site.add("Kept")
+
+    site.hosts.run("mv node-2.key certs; touch host-3/down")
+    assert "--skip=3" in site.restore("tuesday.backup", fails=True)
+    assert "./replace.sh 3" in site.restore("tuesday.backup --skip=3")
+    assert "has missed a restore" in site.hosts.run("rm host-3/down; ./switch.sh 2", fails=True)
+    site.hosts.run("./replace.sh 3")
+    assert (sorted(site.titles()), site.roles()) == (sorted([*expected, "Kept"]), ["voter"] * 3)
 
 
 def test_one_node_recovers_after_the_loss_of_the_majority(site):
+    """The other hosts are only cut off from the operator, so they go on as the former cluster."""
     expected = site.settled_titles()
-    for id in IDS:
-        assert "its log ends at" in site.on(id, block(ON_HOSTS, "sh", "stop web\ntotora recover"))
-    site.on(1, block(ON_HOSTS, "sh", "before-recovery"))
-    for id in 2, 3:
-        site.on(id, block(ON_HOSTS, "sh", "old-cluster"))
-    site.finish_restore(inline(BACKUP_REFERENCE, "finalize"))
+    assert "its log ends at" in site.on(1, block(ON_HOSTS, "sh", "stop web\ntotora recover"))
+    assert "all checksums match" in site.on(1, block(guide("troubleshooting"), "sh", "totora verify"))
+    *copy, recover = block(ON_HOSTS, "sh", "cp -a").splitlines()
+    site.on(1, "\n".join(copy))
+    assert "must be the result of" in site.restore(fails=True)
+    site.on(1, recover)
+    site.hosts.run("touch host-{2,3}/down")
+    site.restore("--skip=2 --skip=3")
+    site.hosts.run("rm host-{2,3}/down; ./replace.sh 2; ./replace.sh 3")
+    assert (site.titles(), site.roles()) == (expected, ["voter"] * 3)
+
+
+def test_recovery_finalizes_the_release(site):
+    expected = site.settled_titles()
+    site.on(2, block(ON_HOSTS, "sh", "stop web\ntotora recover") + block(ON_HOSTS, "sh", "cp -a"))
+    site.restore(variables=inline(BACKUP_REFERENCE, "finalize"))
     assert site.titles() == expected
 
 
 def test_database_is_restored_without_its_log(site):
     expected = site.settled_titles()
-    for id in IDS:
-        site.on(id, block(ON_HOSTS, "sh", "before-restore").replace("before-restore-$(date +%s)", "old"))
+    site.on(1, "systemctl stop web; mv /var/lib/totora/data /var/lib/totora/old")
     check = block(BACKUP, "sh", "PYTHONPATH") + block(BACKUP_REFERENCE, "sh", "state.sqlite").strip()
-    check = check.replace("old/", "/var/lib/totora/old/").replace(
-        "--data data", "--data /var/lib/totora/data"
-    )
+    check = check.replace("old/", "/var/lib/totora/old/")
+    check = check.replace("--data data", "--data /var/lib/totora/prepared")
     site.on(1, check)
     site.on(1, f"{check} --write")
-    site.finish_restore()
+    site.restore()
+    assert site.titles() == expected
+
+
+def test_site_goes_back_to_an_earlier_entry(site):
+    expected = site.titles()
+    site.add("Mistake")
+    site.on(1, "totora backup --timeout 60 --history --force monday.backup")
+    found = site.on(1, "totora log --json --data monday.backup | grep Mistake")
+    index = json.loads(found.splitlines()[-1])["index"]
+    site.on(1, block(BACKUP_REFERENCE, "sh", "--at 1203").replace("1203", str(index - 1)))
+    site.restore()
     assert site.titles() == expected
 
 
 def test_backup_from_before_a_migration_gets_that_migration(site):
-    for id in IDS:
-        site.on(id, block(ON_HOSTS, "sh", "before-restore"))
-    site.on(1, block(ON_HOSTS, "sh", "totora restore monday").replace("monday", "before-migration"))
-    site.finish_restore()
+    site.restore("before-migration.backup")
     assert site.titles() == ["Persuasion"]
     site.hosts.totora("sql --timeout 60 --objects store:service 'SELECT day FROM cron_runs'")

@@ -77,10 +77,11 @@ def test_named_interpreter_is_used_unless_the_project_asks_for_another_version(d
 
 
 @pytest.mark.parametrize("command", [UPLOAD, "./replace.sh 3"])
-def test_host_with_another_sqlite_is_refused(desk, command):
+@pytest.mark.parametrize("sqlite", ["3.46.1", "3.54.1 and ICU"])
+def test_host_with_another_sqlite_is_refused(desk, command, sqlite):
     for release in "new", 1:
-        desk.write(f"versions-{release}-3", "Python 3.15.1 with SQLite 3.46.1")
-    assert "SQLite 3.46.1 on host 3" in desk.run(command, code=1)
+        desk.write(f"versions-{release}-3", f"Python 3.15.1 with SQLite {sqlite}")
+    assert f"SQLite {sqlite} on host 3" in desk.run(command, code=1)
     assert not desk.steps("members")
 
 
@@ -88,6 +89,11 @@ def test_host_gets_an_interpreter_that_it_lacks_before_the_release(desk):
     desk.run(f"touch python-2; {UPLOAD}")
     python, release = "mkdir /srv/pythons/3.15.1-abc;", "mkdir /srv/releases/new;"
     assert desk.steps(python, release) == [f"1 {release}", f"2 {release}", f"3 {python}", f"3 {release}"]
+
+
+@pytest.mark.parametrize("project", ["", "../shop"])
+def test_existing_release_gets_no_newer_python(desk, project):
+    assert "needs a new name" in desk.run(f"./upload.sh 1 {project} --newer-python", code=1)
 
 
 def test_only_an_upload_takes_the_option_for_a_newer_python(desk):

@@ -28,6 +28,23 @@ class Item(Model):
     id = AutoField(primary_key=True)
     name = TextField(null=True, db_column="Name")
     tags = ManyToManyField(Tag)
+    phone = TextField(null=True, blank=True)
+    points = IntegerField(db_default=0)
+    total = IntegerField(default=0)
+    double = GeneratedField(expression=F("id") * 2, output_field=IntegerField(), db_persist=True)
+
+class Word(Model):
+    id = IntegerField(primary_key=True, db_column="rowid")
+    word = TextField()
+
+    class Meta:
+        db_table = "words"
+
+class Exercise(Model):
+    id = AutoField(primary_key=True)
+
+    class Meta:
+        db_table = "Übungen"
 
 class Legacy(Model):
     id = AutoField(primary_key=True)
@@ -40,11 +57,15 @@ FIRST = """
 CreateModel("Tag", [("id", AutoField(primary_key=True))]),
 CreateModel("Gone", [("id", AutoField(primary_key=True))]),
 CreateModel("Item", [("id", AutoField(primary_key=True)), ("name", TextField(null=True, db_column="Name")),
-    ("unused", TextField(null=True)), ("tags", ManyToManyField("shop.Tag"))]),
+    ("unused", TextField(null=True)), ("tags", ManyToManyField("shop.Tag")),
+    ("phone", TextField(null=True, blank=True)), ("points", IntegerField(db_default=0)), ("total", IntegerField(default=0)),
+    ("double", GeneratedField(expression=F("id") * 2, output_field=IntegerField(), db_persist=True))]),
+CreateModel("Exercise", [("id", AutoField(primary_key=True))], {"db_table": "Übungen"}),
 RunSQL("CREATE VIRTUAL TABLE words USING fts5(word)"),
 """
 REMOVE = 'RemoveField("Item", "name")'
 ADD_NULLABLE = 'AddField("Item", "price", IntegerField(null=True))'
+GENERATED = 'GeneratedField(expression=F("id"), output_field=IntegerField(), db_persist=True)'
 MISSING = "the column shop_item.name is missing"
 REQUIRED = "the column shop_item.price is NOT NULL"
 
@@ -60,6 +81,24 @@ CASES = {
         REQUIRED,
     ),
     "missing in between": ([REMOVE, 'AddField("Item", "name", TextField(null=True))'], MISSING),
+    "no longer optional": (
+        ['AlterField("Item", "phone", TextField(default=""))'],
+        "shop_item.phone is NOT NULL",
+    ),
+    "default removed": (
+        ['AlterField("Item", "points", IntegerField(default=0))'],
+        "shop_item.points is NOT NULL",
+    ),
+    "becomes generated": (
+        [f'RemoveField("Item", "total"), AddField("Item", "total", {GENERATED})'],
+        "shop_item.total is generated",
+    ),
+    "no longer generated": (
+        ['RemoveField("Item", "double"), AddField("Item", "double", IntegerField(default=0))'],
+        "shop_item.double is NOT NULL",
+    ),
+    "table beyond ASCII": (['DeleteModel("Exercise")'], "the table Übungen is missing"),
+    "filled by the code": (['AlterField("Item", "name", TextField(default="", db_column="Name"))'], None),
     "additions": (
         [
             ADD_NULLABLE,
@@ -156,6 +195,19 @@ def test_pending_migrations_are_refused_only_if_they_break_the_running_release(m
     assert not (migrated.folder / "2/ran").exists()
 
 
+@pytest.mark.parametrize("pause", ["", "1"])
+@pytest.mark.parametrize(
+    ("migrations", "is_refused"),
+    [([], True), ([ADD_NULLABLE], True), (['AlterField("Item", "total", IntegerField(null=True))'], False)],
+)
+def test_release_may_drop_only_a_field_whose_column_is_optional(migrated, pause, migrations, is_refused):
+    migrated.upload(migrations)
+    (migrated.folder / "2/shop/models.py").write_text(MODELS.replace("    total =", "    # total ="))
+    call = f"IDS=1 PAUSE={pause} require_pause_for_breaking_migrations 2"
+    printed = migrated.call(call, code=int(is_refused))
+    assert ("shop_item.total" in printed) == is_refused
+
+
 def test_release_is_refused_only_while_a_later_migration_has_broken_it(tmp_path):
     site = Site(tmp_path, Path(sys.executable).parent)
     site.upload([ADD_NULLABLE, REMOVE])
@@ -164,7 +216,8 @@ def test_release_is_refused_only_while_a_later_migration_has_broken_it(tmp_path)
         site.migrate(2, "shop m1")
         assert "Could not" not in site.call("require_fitting_schema 1")
         site.migrate(2)
-        assert MISSING in site.call("require_fitting_schema 1", code=1)
+        for action in "compare", "foresee":
+            assert MISSING in site.call(f"require_fitting_schema 1 {action}", code=1)
         site.migrate(2, "shop m1")
         site.call("require_fitting_schema 1")
 

@@ -10,7 +10,7 @@ from tests.deploy.page import DEPLOY
 pytestmark = pytest.mark.slow
 
 CLASSES = """
-from totora import Replicated, Service, Transactional, command
+from totora import Replicated, Service, Settings, Transactional, command
 from totora.objects import Locks
 from totora.sqlite import SqlDatabase, SqliteMachine
 
@@ -46,6 +46,7 @@ class Once(Transactional):
     [
         ("machine=Total", "Python"),
         ("machine=Rows()", "Python SQLite"),
+        ("machine=Rows(), settings=Settings(mixed_versions=True)", ""),
         ("machine=Methods()", ""),
         ("machine=SqlDatabase()", ""),
         ("Once(), Plain()", "Python"),

@@ -38,7 +38,7 @@ def test_deploy_does_not_begin_if_one_node_has_the_only_original_rows(desk):
         ("./deploy.sh 2", "", "totora-backup"),
         ("./deploy.sh 2", "MIGRATE", "restart-web"),
         ("./switch.sh 1", "", "restart-web"),
-        ("./switch.sh 1", "restart of 2", "3 set -e; restart-web"),
+        ("./switch.sh 1", "restart of 2", "3 [step] restart-web"),
         ("./replace.sh 3", "", "members add"),
         ("./replace.sh 2", "members add", None),
     ],
@@ -54,7 +54,7 @@ def test_restart_waits_for_followers_that_have_become_busy_since_the_first_check
     answers = [f"{each} [reason=busy]" for each in refusals for _ in range(4)]
     answers.insert(2, "timed out")
     assert "entry behind" in desk.run("./deploy.sh 2", {"status": answers})
-    assert desk.times_of("2 set -e; restart-web") == [260]
+    assert desk.times_of("2 [step] restart-web") == [260]
 
 
 def test_restart_stays_refused_while_another_host_is_down(desk):
@@ -87,7 +87,7 @@ def test_wait_for_a_node_that_never_becomes_ready_ends(problems, variables, wait
 def test_broken_host_does_not_delay_its_remedy(problem, variables, desk):
     desk.write("environment", FOR_DJANGO + variables)
     desk.run("./deploy.sh 2", {2: [problem]})
-    assert desk.times_of("2 set -e; restart-web") == [0]
+    assert desk.times_of("2 [step] restart-web") == [0]
 
 
 @pytest.mark.parametrize(
