@@ -25,8 +25,8 @@ CGROUPS=$(awk '$3 == "cgroup2" || ($3 == "cgroup" && $4 ~ /name=systemd/) {print
 PACKAGES=systemd,systemd-sysv,dbus,python3,python3-venv,curl,iproute2,procps,sqlite3,openssh-server,openssh-client,ca-certificates
 WHEELS="hatchling msgspec click rich h11 hpack bcrypt PyYAML cryptography uvloop django regex whitenoise sqlalchemy alembic
     fastapi flask gunicorn uvicorn"
-# The run "upgrade" begins with a Django site that has the totora of this commit, on Debian's Python.
-export FORMER_COMMIT=bfd4c707b
+# The runs "upgrade" and "pause" begin with a Django site that has the totora and the scripts of this commit, 0.19.0.
+export FORMER_COMMIT=1ce5553e2
 OWN_SUITE=$(. /etc/os-release && echo "$VERSION_CODENAME")
 SUITE=$OWN_SUITE FIRST_PACKAGES=$PACKAGES TEST=tests.deploy.hosts
 # tools/containers.sh sets this variable.
@@ -117,7 +117,7 @@ adapt_debian() {
 # The hosts get a copy of the packages that upload.sh would fetch. Host 10 and the stand-in image use them as share/python.
 add_default_python() {
     local python
-    rm -rf "$CACHE/installer" "$CACHE/share/conda-forge" "$CACHE/share/python"
+    rm -rf "$CACHE/installer" "$CACHE/share"/{conda-forge,python,older-sqlite}
     python3 -m pip --python /usr/bin/python3 download --quiet --dest "$CACHE/share/wheels" "$INSTALLER"
     python3 -m pip --python /usr/bin/python3 install --quiet --root-user-action ignore --target "$CACHE/installer" "$INSTALLER"
     cd "$CACHE/installer"
@@ -125,31 +125,26 @@ add_default_python() {
     python=$(PYTHONPATH=. /usr/bin/python3 "$ROOT/deploy/install_python.py" "$PWD" "$DEFAULT_VERSION" "$CACHE/share/conda-forge")
     cd "$ROOT"
     mv "${python%/bin/python}" "$CACHE/share/python"
+    # The run "upgrade" begins with this copy, which lacks its own SQLite, and so loads the older one of Debian.
+    cp -al "$CACHE/share/python" "$CACHE/share/older-sqlite"
+    rm "$CACHE/share/older-sqlite"/lib/libsqlite3.so*
 }
 
 # Prints the versions in the file of requirements that is its input, without the hashes.
 pins_in() { grep -oE '^[A-Za-z0-9_.-]+==[^ ;]+( ; [^\\]*)?'; }
-
-# add_wheels PYTHON PINS NAME...: downloads these packages for that interpreter.
-add_wheels() {
-    echo "$2" >"$CACHE/constraints"
-    python3 -m pip --python "$1" download --quiet --only-binary :all: \
-        --dest "$CACHE/share/wheels" --constraint "$CACHE/constraints" "${@:3}"
-}
 
 prepare() {
     local pins wanted
     . "$ROOT/deploy/python.sh"
     [ ! -d "$BASE" ] || compgen -G "$BASE/var/cache/apt/archives/cron_*" >/dev/null || fail "remove the outdated $CACHE"
     pins=$(pins_in <"$ROOT/requirements/dev.txt")
-    wanted=$(echo "$pins"; echo $WHEELS $FORMER_COMMIT $INSTALLER $DEFAULT_VERSION)
+    wanted=$(echo "$pins"; echo $WHEELS $INSTALLER $DEFAULT_VERSION)
     if [ "$wanted" != "$(cat "$CACHE/pins" 2>/dev/null)" ]; then
         rm -rf "$CACHE/pins" "$CACHE/share/wheels"
         add_default_python
-        add_wheels "$CACHE/share/python/bin/python" "$pins" $WHEELS
-        # The hosts have the same release of Debian as this machine, and so the same Python.
-        [ -n "$WITH_DOCKER" ] ||
-            add_wheels /usr/bin/python3 "$(git -C "$ROOT" show "$FORMER_COMMIT:requirements/dev.txt" | pins_in)" $WHEELS
+        echo "$pins" >"$CACHE/constraints"
+        python3 -m pip --python "$CACHE/share/python/bin/python" download --quiet --only-binary :all: \
+            --dest "$CACHE/share/wheels" --constraint "$CACHE/constraints" $WHEELS
         echo "$wanted" >"$CACHE/pins"
     fi
     if [ ! -d "$BASE" ]; then

@@ -9,18 +9,21 @@ import sys
 from functools import partial
 
 from support.waiting import eventually_in_thread
+from tests.deploy.hosts.installer import check_installer
 from tests.deploy.hosts.load import WAIT_S, Load
 from tests.deploy.hosts.machines import DESK, IDS, Reader, hosts, is_ready, leader, on, say
+from tests.deploy.hosts.pause import measure_pauses
 from tests.deploy.hosts.projects import PROJECTS
 from tests.deploy.hosts.steps import (
     BACKUPS,
     FOR_TEST,
     create_old_server,
     expect_local_reads,
+    restore_command,
     wait_until_ready,
 )
 from tests.deploy.hosts.upgrade import upgrade
-from tests.deploy.page import COMMANDS, NEXT_PAGE, ON_HOSTS
+from tests.deploy.page import COMMANDS, NEXT_PAGE
 from tests.machinery.pages import block, guide
 
 FAILING = "WAIT_S=30\n"
@@ -210,29 +213,32 @@ def deploy_without_host_1(reader, project, load):
 
 
 def restore_across_a_migration(reader, load):
-    def follow(id, words):
-        commands = block(ON_HOSTS, "sh", words).replace("2 10.0.0.2", f"{id} 10.0.0.{id}")
-        on(id, f". /etc/profile.d/totora.sh\n{commands}")
-
+    """The backup lacks a column of release 3. Host 1 is new, and host 2 has missed that release."""
     say("restoring the first backup")
     on(1, f"set -- {BACKUPS}/*; cp $1 monday.backup")
-    for id in IDS:
-        follow(id, "before-restore")
-    on(1, "ln -sfT /srv/releases/1 /srv/shop")  # As after a deploy that has skipped it.
-    reader.type(block(ON_HOSTS, "sh", "upload.sh").strip())
-    follow(1, "totora restore monday")
-    assert not is_ready(1), "the backup lacks a column, so the site must not run yet"
-    follow(1, "MIGRATE")
-    wait_until_ready(1)
-    for id in 2, 3:
-        follow(id, "members add")
+    reader.run("scp 10.0.0.1:monday.backup .; cp monday.backup ~")
+    hosts("wipe", 1)
+    hosts("up", 1)
+    on(2, "ln -sfT /srv/releases/1 /srv/shop")
+    assert "The site serves" in reader.type(restore_command(3))
     expect_release(load, 3, "main")
     assert load.get("/guests") == ["Anna"]
 
 
+def restore_on_new_hosts(reader, load):
+    say("losing all hosts")
+    for id in IDS:
+        hosts("wipe", id)
+    hosts("up", *IDS)
+    assert "./upload.sh 1" in reader.type(restore_command(1), fails=True)
+    reader.type("./upload.sh 1 ~/shop")
+    reader.type(restore_command(1))
+    assert load.request("GET", "/guests") == ["Anna"], "the script ends when the site serves"
+
+
 def stage_on_one_host(reader, project):
     reader.run("cp -r ~/totora/deploy ~/staging; cd ~/staging; totora certs node-1")
-    reader.run("scp 10.0.0.1:monday.backup last.backup")
+    reader.run("cp ~/monday.backup last.backup")
     for id in IDS:
         hosts("wipe", id)
     hosts("up", 1)
@@ -294,6 +300,7 @@ def follow_page(kind):
     restore_across_a_migration(reader, load)
     lose_all_data(reader, start_command)
     start_again_without_data(reader, load)
+    restore_on_new_hosts(reader, load)
     stage_on_one_host(reader, project)
     for id in *IDS, DESK:
         hosts("wipe", id)
@@ -301,7 +308,8 @@ def follow_page(kind):
 
 
 if __name__ == "__main__":
-    runs = {"upgrade": upgrade} | {kind: partial(follow_page, kind) for kind in PROJECTS}
+    runs = {"installer": check_installer, "upgrade": upgrade, "pause": measure_pauses}
+    runs |= {kind: partial(follow_page, kind) for kind in PROJECTS}
     if not set(sys.argv[1:]) <= runs.keys():
         sys.exit(f"the runs are {', '.join(runs)}")
     for name in sys.argv[1:] or runs:

@@ -14,7 +14,7 @@ DESK: Final = 10
 """The reader's computer, which is also the balancer."""
 
 DEFAULT_PYTHON: Final = "/share/python/bin/python"
-DEBIANS_PYTHON: Final = "/usr/bin/python3"
+WITH_OLDER_SQLITE: Final = "/share/older-sqlite/bin/python"
 
 HANG_S: Final = 1_800
 _STARTED_S: Final = time.monotonic()
@@ -57,14 +57,9 @@ def leader():
 class Reader:
     """Has a shell in the virtual environment of the project, and takes the commands from the page, in its order."""
 
-    def __init__(self, python=DEFAULT_PYTHON):
+    def __init__(self):
         self.remaining = list(COMMANDS)
-        on(DESK, "pwd >.folder")
-        self.use_python(python)
-
-    def use_python(self, python):
-        """Replace the virtual environment by an empty one with this interpreter."""
-        on(DESK, f"{python} -m venv --clear venv")
+        on(DESK, f"pwd >.folder; {DEFAULT_PYTHON} -m venv venv")
 
     def run(self, commands, **options):
         # Root can write the bytecode later, for the few modules that it imports.

@@ -5,7 +5,7 @@ import re
 from support.waiting import eventually_in_thread
 from tests.deploy.hosts.load import WAIT_S
 from tests.deploy.hosts.machines import DESK, IDS, is_ready, on, say
-from tests.deploy.page import NEXT_PAGE
+from tests.deploy.page import NEXT_PAGE, ON_HOSTS
 from tests.machinery.pages import block
 
 BACKUPS = "/var/backups/totora"
@@ -22,6 +22,12 @@ CONDA_MIRROR=/share/conda-forge
 
 def wait_until_ready(id):
     eventually_in_thread(f"host {id} is ready", lambda: is_ready(id), WAIT_S, every_s=1)
+
+
+def restore_command(release, more=""):
+    """The command of the page, with the answer to its question."""
+    command = block(ON_HOSTS, "sh", "restore.sh 3 monday").splitlines()[-1]
+    return f"echo yes | {command.replace(' 3 ', f' {release} ')} {more}"
 
 
 def create_old_server(reader):
