@@ -17,6 +17,7 @@ pytestmark = [pytest.mark.slow, needs_linux("the loopback addresses and the tool
 
 STATE = """
 import asyncio, json
+from collections.abc import Iterator
 from totora import Service
 
 SECOND_NS = 10**9
@@ -37,11 +38,11 @@ class Counts:
     def query(self, name: str) -> int:
         return self.counts[name]
 
-    def snapshot(self) -> bytes:
-        return json.dumps(self.counts).encode()
+    def snapshot(self) -> Iterator[bytes]:
+        return iter([json.dumps(self.counts).encode()])
 
-    def restore(self, data: bytes) -> None:
-        self.counts = json.loads(data)
+    def restore(self, parts: Iterator[bytes]) -> None:
+        self.counts = json.loads(b"".join(parts))
 
 async def count(lead):
     while True:

@@ -18,11 +18,11 @@ def root(tmp_path):
 
 
 def unsynced(desk, root):
-    """Return the files of the host that were not synced under another name, with their present content and mode."""
+    """Return the lasting files of the host that were not synced under another name, with their present content and mode."""
     record = root.parent / "synced"
     earlier = record.read_text()
     synced = dict(line.split("=") for line in earlier.splitlines())
-    desk.run(f"{RECORD_SYNCS.replace('ROOT', str(root))} sync $(find {root}/*/ -type f)")
+    desk.run(f"{RECORD_SYNCS.replace('ROOT', str(root))} sync $(find {root}/*/ -type f ! -name totora-step)")
     present = dict(line.split("=") for line in record.read_text().removeprefix(earlier).splitlines())
     record.write_text(earlier)
     assert present
