@@ -1,4 +1,4 @@
-"""Assigns shards to workers that hold leases, and streams the changes through FastAPI.
+"""Assigns shards to workers that hold leases, and serves them through FastAPI.
 
 docs/guide/leases.md explains and starts it. It needs the packages fastapi and uvicorn.
 """
@@ -7,20 +7,34 @@ import asyncio
 import logging
 import os
 import signal
-from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from contextlib import asynccontextmanager, suppress
-from typing import Any
+from itertools import chain
+from typing import Annotated, Any
 
 import msgspec
-from fastapi import FastAPI, Request
+from fastapi import FastAPI, Header, Query, Request
 from fastapi.responses import JSONResponse, StreamingResponse
+from starlette.routing import Route
 
-from totora import LeaseLost, Node, NotAppended, NotYet, OutcomeUnknown, RaftError, not_yet, wake
+from totora import (
+    LeaseLost,
+    Node,
+    NotAppended,
+    NotYet,
+    OutcomeUnknown,
+    QueryFailed,
+    RaftError,
+    not_yet,
+    wake,
+)
+from totora.machines import Buckets
+from totora.monitoring import Monitor
 
 SHARDS = range(4)
 SHARDS_PER_WORKER = 2
 LEASE_NS = 10 * 10**9
+EVENTS_MAX = 1_000
 
 
 class Renew(msgspec.Struct, frozen=True, tag=True):
@@ -48,70 +62,128 @@ class Vacancy(msgspec.Struct, frozen=True, tag=True):
     worker: str
 
 
+class EventsAfter(msgspec.Struct, frozen=True, tag=True):
+    """Waits for the events after a position. Without one, it describes every shard."""
+
+    position: int | None
+
+
+class Event(msgspec.Struct, frozen=True):
+    """A shard has gone to this worker, or has become free."""
+
+    shard: int
+    worker: str | None
+
+
+class Events(msgspec.Struct, frozen=True, tag=True):
+    events: list[Event]
+    position: int  # that of the last event
+
+
+class UnknownPosition(Exception):
+    """The position is too old, or is from before a restore."""
+
+
 class State(msgspec.Struct, omit_defaults=True):
-    ends_ns: dict[str, int]  # when the lease of each worker ends
-    owners: dict[int, str]  # the worker of each shard
+    owners: dict[int, str] = {}  # the worker of each shard
+    events: list[Event] = []  # the latest ones
+    position: int = 0  # that of the last event
+
+
+Command = Renew | Assign
+Question = ShardsOf | NextVacancy | EventsAfter
+Answer = list[int] | Vacancy | Events
 
 
 class Coordinator:
     def __init__(self) -> None:
-        self.state = State({}, {})
+        self.state = State()
+        self.ends_ns: Buckets[int] = Buckets()  # when the lease of each worker ends
         self.age_ns = 0  # A snapshot can omit it, because `pass_time` follows `restore`.
 
-    def apply(self, command: Renew | Assign) -> list[int]:
+    def apply(self, command: Command) -> list[int]:
+        worker = command.worker
         match command:
-            case Renew(worker):
-                self.state.ends_ns[worker] = self.age_ns + LEASE_NS
-            case Assign(shard, worker):
-                self.assign(shard, worker)
-        return self.shards_of(command.worker)
+            case Renew():
+                self.ends_ns[worker] = self.age_ns + LEASE_NS
+            case Assign(shard):
+                if shard not in self.state.owners and self.has_room(worker):
+                    self.state.owners[shard] = worker
+                    self.publish(Event(shard, worker))
+                    wake(self, worker)
+        return self.shards_of(worker)
 
     def pass_time(self, age_ns: int) -> None:
         self.age_ns = age_ns
-        for worker, end_ns in list(self.state.ends_ns.items()):
+        for worker, end_ns in list(self.ends_ns.items()):
             if end_ns <= age_ns:
                 self.remove(worker)
 
     def next_deadline(self) -> int | None:
-        return min(self.state.ends_ns.values(), default=None)
+        return min(self.ends_ns.values(), default=None)
 
     def remove(self, worker: str) -> None:
-        self.state.ends_ns.pop(worker, None)
+        self.ends_ns.pop(worker, None)
         for shard in self.shards_of(worker):
             del self.state.owners[shard]
+            self.publish(Event(shard, None))
         wake(self, worker)
 
-    def assign(self, shard: int, worker: str) -> None:
-        if shard not in self.state.owners and worker in self.workers_with_room():
-            self.state.owners[shard] = worker
-            wake(self, worker)
-
-    def query(self, query: ShardsOf | NextVacancy) -> list[int] | Vacancy:
-        if isinstance(query, ShardsOf):
-            shards = self.shards_of(query.worker)
-            if shards == query.known:
-                raise not_yet(self, "nothing has changed", key=query.worker)
-            return shards
-        free = [shard for shard in SHARDS if shard not in self.state.owners]
-        if free and (workers := self.workers_with_room()):
-            return Vacancy(free[0], workers[0])
-        raise NotYet("there is nothing to assign")
+    def has_room(self, worker: str) -> bool:
+        capacity = SHARDS_PER_WORKER
+        return worker in self.ends_ns and len(self.shards_of(worker)) < capacity
 
     def shards_of(self, worker: str) -> list[int]:
         return [shard for shard in SHARDS if self.state.owners.get(shard) == worker]
 
-    def workers_with_room(self) -> list[str]:
-        counts = Counter(self.state.owners.values())
-        return [each for each in self.state.ends_ns if counts[each] < SHARDS_PER_WORKER]
+    def query(self, query: Question) -> Answer:
+        match query:
+            case ShardsOf(worker, known):
+                if (shards := self.shards_of(worker)) == known:
+                    raise not_yet(self, "nothing has changed", key=worker)
+                return shards
+            case NextVacancy():
+                free = [shard for shard in SHARDS if shard not in self.state.owners]
+                if free and (workers := list(filter(self.has_room, self.ends_ns))):
+                    return Vacancy(free[0], min(workers))
+                raise NotYet("there is nothing to assign")
+            case EventsAfter(position):
+                return self.events_after(position)
+
+    def publish(self, event: Event) -> None:
+        self.state.position += 1
+        self.state.events.append(event)
+        del self.state.events[:-EVENTS_MAX]
+        wake(self, Event)  # Any hashable value can be a key.
+
+    def events_after(self, position: int | None) -> Events:
+        state = self.state
+        if position is None:
+            present = [Event(shard, state.owners.get(shard)) for shard in SHARDS]
+            return Events(present, state.position)
+        missed = state.position - position
+        if not 0 <= missed <= len(state.events):
+            raise UnknownPosition(position)
+        if missed == 0:
+            raise not_yet(self, "there is no new event", key=Event)
+        return Events(state.events[-missed:], state.position)
+
+    def skip_numbers(self, next_number: int) -> None:
+        self.state.position = max(self.state.position, next_number)
+        self.state.events.clear()
 
     def snapshot(self) -> Iterator[bytes]:
-        return iter([msgspec.json.encode(self.state)])
+        encode = msgspec.json.encode
+        return chain([encode(self.state)], map(encode, self.ends_ns.frozen()))
 
     def restore(self, parts: Iterator[bytes]) -> None:
-        self.state = msgspec.json.decode(b"".join(parts), type=State)
+        self.state = msgspec.json.decode(next(parts), type=State)
+        self.ends_ns = Buckets()
+        for part in parts:
+            self.ends_ns.update(msgspec.json.decode(part, type=dict[str, int]))
 
 
-Member = Node[Renew | Assign, list[int], ShardsOf | NextVacancy, list[int] | Vacancy]
+Member = Node[Command, list[int], Question, Answer]
 
 
 async def assign_shards(node: Member) -> None:
@@ -127,20 +199,21 @@ async def assign_shards(node: Member) -> None:
                         await asyncio.sleep(0.1)
 
 
-async def changes(node: Member, worker: str) -> AsyncIterator[str]:
-    known = None
+async def stream_events(node: Member, position: int | None) -> AsyncIterator[str]:
     while True:
         try:
-            shards = await node.query(ShardsOf(worker, known))
+            found = await node.query(EventsAfter(position))
         except NotYet:
             yield ": no change\n\n"
         except RaftError as error:
-            yield f"event: failed\ndata: {type(error).__name__}\n\n"
+            cause = error.error if isinstance(error, QueryFailed) else error
+            yield f"event: failed\ndata: {type(cause).__name__}\n\n"
             return
         else:
-            assert isinstance(shards, list)
-            known = shards
-            yield f"data: {shards}\n\n"
+            assert isinstance(found, Events)
+            position = found.position
+            data = msgspec.json.encode(found.events).decode()
+            yield f"id: {position}\ndata: {data}\n\n"
 
 
 def end_server(task: asyncio.Task[Any]) -> None:
@@ -152,9 +225,11 @@ def end_server(task: asyncio.Task[Any]) -> None:
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncGenerator[None]:
     id, nodes = int(os.environ["TOTORA_ID"]), os.environ["TOTORA_NODES"]
-    directory = f"data/coordinator/{id}"
-    async with Node(id, nodes, machine=Coordinator(), data_dir=directory) as node:
+    directory, join = f"data/coordinator/{id}", "JOIN" in os.environ
+    node = Node(id, nodes, machine=Coordinator(), data_dir=directory, join=join)
+    async with node:
         app.state.node = node
+        app.router.routes.append(Route("/readyz", Monitor(node)))
         job = asyncio.create_task(assign_shards(node))
         stopped = asyncio.create_task(node.stopped())
         job.add_done_callback(end_server)
@@ -174,9 +249,18 @@ async def renew(worker: str) -> list[int]:
 
 
 @app.get("/workers/{worker}/shards")
-async def stream(worker: str) -> StreamingResponse:
-    events = changes(app.state.node, worker)
-    return StreamingResponse(events, media_type="text/event-stream")
+async def shards(worker: str, known: Annotated[tuple[int, ...], Query()] = ()) -> Any:
+    node: Member = app.state.node
+    try:
+        return await node.query(ShardsOf(worker, sorted(known)))
+    except NotYet:
+        return sorted(known)
+
+
+@app.get("/events")
+async def events(last_event_id: Annotated[int | None, Header()] = None) -> Any:
+    stream = stream_events(app.state.node, last_event_id)
+    return StreamingResponse(stream, media_type="text/event-stream")
 
 
 @app.exception_handler(RaftError)

@@ -183,8 +183,8 @@ CASES = {
         as_on_page("leases"),
         "apply(Renew('ann')), apply(Assign(0, 'ann'))",
         "query(ShardsOf('ann')) == [0]",
-        ("apply(Leave('ann'))",),
-        "query(ShardsOf('ann')) == []",
+        ("apply(Leave('ann'))", "apply(Renew('bob', capacity=3))"),
+        "query(ShardsOf('ann')) == [] and cluster.machine(1).state.capacities == {'bob': 3}",
     ),
     "key_value_server:Pairs": noted(
         "Put", "str(n), b'a'", "all(query(str(key + 1)) for key in range(n))", **IN_PAIRS

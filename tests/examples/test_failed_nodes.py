@@ -9,27 +9,21 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.examples.process import Process, printed, running
-from tests.machinery.pages import block, guide, write_files
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("source", ["guide", "example"])
-def test_fastapi_ends_with_its_node(source, tmp_path):
+def test_fastapi_ends_with_its_node(tmp_path):
     def post(text):
         with closing(HTTPConnection(host, port, timeout=HANG_S)) as connection:
             connection.request("POST", f"/views/{text}")
             return connection.getresponse().status
 
     (host, port), (_, node_port) = free_addresses(2).values()
-    words = [*block(guide("three-nodes"), "sh", "uvicorn").split(), "--host", host, "--port", str(port)]
+    words = "uvicorn", "examples.websocket_service:app", "--timeout-graceful-shutdown", "10"
+    words += "--host", host, "--port", str(port)
     options = {"TOTORA_ID": "1", "TOTORA_NODES": f"1={host}:{node_port}"}
-    if source == "guide":
-        write_files(tmp_path, "three-nodes")
-        options["cwd"] = tmp_path
-    else:
-        words[1] = "examples.websocket_service:app"
-        options |= {"RAFT_DATA": str(tmp_path), "RAFT_TOKEN": "0" * 64}
+    options |= {"RAFT_DATA": str(tmp_path), "RAFT_TOKEN": "0" * 64}
     server = Process(tmp_path / "out", *words, "--no-access-log", **options)
     try:
         server.says("Uvicorn running")

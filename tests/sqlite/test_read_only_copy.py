@@ -206,6 +206,16 @@ def test_recipe_lets_another_user_read_but_not_write(kind):
         assert b"readonly" in writing.stderr
         site.stop(LEARNER)
         assert read(site.copy, **nobody) is None
+        site.start(LEARNER)
+
+        def can_read():
+            command = ["sqlite3", "-readonly", site.copy, WORDS]
+            error = subprocess.run(command, capture_output=True, text=True, check=False, **nobody).stderr
+            assert not error or any(each in error for each in named), "the page names each error"
+            return not error
+
+        named = re.findall(r'"([a-z ]*database[a-z ]*)"', PAGE.read_text())
+        eventually_in_thread("the learner has restarted", can_read)
 
 
 @pytest.mark.parametrize("kind", [pytest.param("Words", marks=with_shell)])
