@@ -17,7 +17,7 @@ from bench.report.recording import new_results, run_case
 from bench.report.results import SPREAD_MAX, Case, Results
 
 RESULTS: Final = ROOT / "bench/results.json"
-MINUTES: Final = 50.0
+MINUTES: Final = 60.0
 
 
 class Plan(NamedTuple):
@@ -50,6 +50,7 @@ CASES: Final = {
     "tickets": Plan(260, "--rounds 3 --seconds 5", "--rounds 1 --seconds 0.05 --workers 1"),
     "steady": Plan(340, "--seconds 100", "--seconds 2 --scale 0.01", spread_max=0),
     "log_uses": Plan(160, "--rounds 5 --seconds 2", "--rounds 1 --seconds 0.1 --entries 1000"),
+    "machines": Plan(260, "--rounds 5 --seconds 2", "--rounds 1 --seconds 0.1 --commands 1000"),
     "shop": Plan(265, "--rounds 3 --seconds 5 --calls mix page transfer", TINY_SHOP),
     "django_pages": Plan(380, "--rounds 5 --seconds 2", "--rounds 1 --seconds 0.05 --workers 1"),
     "orm_jobs": Plan(120, "--rounds 3 --seconds 0.2", "--rounds 1 --seconds 0.01 --scale 0.01"),

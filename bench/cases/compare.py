@@ -18,6 +18,7 @@ from bench.harness.folders import scratch
 from bench.harness.loads import READ_KEYS, Load, Session, System, is_installed, measure, read_loads
 from bench.harness.options import argument_parser
 from bench.harness.output import emit
+from bench.harness.rounds import undisturbed
 from bench.systems.etcd import Etcd
 from bench.systems.libraries import RAFT_RS, go_libraries
 from bench.systems.pysyncobj import PySyncObj
@@ -88,7 +89,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
         parser.error(f"--only: no load has {options.only!r} in its name")
     for _ in range(options.rounds):
         with scratch(options.folder) as folder:
-            emit(**asdict(floor.measure(options.seconds / 4, 3, folder)))
+            emit(**asdict(undisturbed(floor.measure, options.seconds / 4, 3, folder)))
         for system, loads, seconds in plan:
             measure(system, loads, seconds, options.folder)
             os.sync()  # Otherwise the disk would free the deleted logs during the load of the next system.

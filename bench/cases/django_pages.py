@@ -27,6 +27,7 @@ from bench.harness.delay import delayed, measured_round_trip_ms
 from bench.harness.folders import scratch
 from bench.harness.options import argument_parser
 from bench.harness.output import emit, reporting_failure
+from bench.harness.rounds import undisturbed
 from bench.systems.shop.comparison import Deployment, Figures, rounded
 from bench.systems.web.servers import Servers, forget_deployment, missing, running, start_nodes, started
 from support.ports import HOST
@@ -108,7 +109,7 @@ def compare(systems: dict[str, Deployment], loads: Sequence[str], rounds: int, s
     found, turns = defaultdict[tuple[str, str], list[Figures]](list), deque(systems)
     for _ in range(rounds):
         for load, name in product(loads, turns):
-            found[load, name].append(systems[name].measure(load, seconds))
+            found[load, name].append(undisturbed(systems[name].measure, load, seconds))
         turns.rotate()
     for name, deployment in systems.items():
         if (totals := deployment.workers[0].ask("totals")) != dict(deployment.done):

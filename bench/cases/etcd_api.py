@@ -18,6 +18,7 @@ from msgspec.structs import asdict
 from bench.harness.folders import scratch
 from bench.harness.options import argument_parser
 from bench.harness.output import emit, reporting_failure
+from bench.harness.rounds import undisturbed
 from bench.systems.etcd import Totora, run_load
 from support.etcd import GO_CLIENTS, Cluster, Etcd
 
@@ -34,7 +35,7 @@ def measure(name: str, cluster: Cluster, seconds: float) -> None:
     for operation, in_flight, through in LOADS:
         leader = cluster.wait_for_leader()
         member = leader if through == "leader" else min(cluster.clients.keys() - {leader})
-        found = run_load(cluster, member, operation, in_flight, seconds)
+        found = undisturbed(run_load, cluster, member, operation, in_flight, seconds)
         load = f"{operation}, {in_flight} in flight, {through}"
         emit(system=name, load=load, per_cpu_s=1e6 / found.cpu_us, **asdict(found))
 

@@ -9,15 +9,23 @@ only one runs at a time. Prints one JSON line for each trial and system. Systems
 installed are skipped, with a message.
 """
 
+from pathlib import Path
+
 from bench.harness.folders import scratch
 from bench.harness.loads import FailoverSession, System, is_installed
 from bench.harness.options import argument_parser
 from bench.harness.output import emit, reporting_failure
+from bench.harness.rounds import undisturbed
 from bench.systems.etcd import Etcd
 from bench.systems.pysyncobj import PySyncObj
 from bench.systems.totora import Totora
 
 __all__ = ["main"]
+
+
+def trial(system: System[FailoverSession], parent: Path | None) -> dict[str, float]:
+    with scratch(parent) as folder, system.start(folder) as session:
+        return {"failover_ms": session.fail_over(), "restart_ms": session.restart()}
 
 
 def main(arguments: list[str] | None = None) -> None:
@@ -33,12 +41,8 @@ def main(arguments: list[str] | None = None) -> None:
         Etcd(options.nodes),
     ]
     for system in list(filter(is_installed, systems)) * options.trials:
-        with (
-            reporting_failure(system.name),
-            scratch(options.folder) as folder,
-            system.start(folder) as session,
-        ):
-            emit(system=system.name, failover_ms=session.fail_over(), restart_ms=session.restart())
+        with reporting_failure(system.name):
+            emit(system=system.name, **undisturbed(trial, system, options.folder))
 
 
 if __name__ == "__main__":

@@ -25,6 +25,7 @@ from bench.harness.cluster import Worker, python, worker_processes
 from bench.harness.folders import scratch
 from bench.harness.options import argument_parser
 from bench.harness.output import emit, reporting_failure
+from bench.harness.rounds import undisturbed
 from bench.systems.bulk.sizes import SIZES
 from bench.systems.shop.comparison import Deployment, Figures, rounded
 from bench.systems.web.servers import Servers, forget_deployment, missing, running, start_nodes, started
@@ -79,7 +80,9 @@ def compare(names: Sequence[str], rounds: int, seconds: float, scale: float, par
         for _ in range(rounds):
             for (job, size), name in product(inputs, turns):
                 if _can_run(name, job):
-                    found[job, size, name].append(systems[name].measure(f"{job} {size}", seconds))
+                    found[job, size, name].append(
+                        undisturbed(systems[name].measure, f"{job} {size}", seconds)
+                    )
             turns.rotate()
         for name, deployment in systems.items():
             require_all_rows(name, deployment.done, deployment.workers[0].ask("totals"))

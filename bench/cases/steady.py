@@ -11,6 +11,7 @@ from itertools import chain
 from typing import Final
 
 from bench.harness.output import emit, reporting_failure
+from bench.harness.rounds import undisturbed
 from bench.systems.steady.load import WINDOW_S, Run, measure
 from bench.systems.steady.options import kinds_of, steady_parser
 from bench.systems.steady.states import KINDS
@@ -51,7 +52,7 @@ def main() -> None:
     kinds = {name: kind._replace(snapshot_mib=SNAPSHOT_MIB[name]) for name, kind in KINDS.items()}
     for name, kind in kinds_of(parser, options, kinds).items():
         with reporting_failure(name):
-            run = measure(name, kind, options.seconds, options.folder)
+            run = undisturbed(measure, name, kind, options.seconds, options.folder)
             emit(state=kind.title, rate=kind.rate, **figures_of(run))
 
 

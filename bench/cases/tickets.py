@@ -25,6 +25,7 @@ from bench.harness.cluster import Worker, python, worker_processes
 from bench.harness.folders import scratch
 from bench.harness.options import argument_parser
 from bench.harness.output import emit, reporting_failure
+from bench.harness.rounds import undisturbed
 from bench.systems.shop.comparison import Deployment, Figures, rounded
 from bench.systems.tickets.worker import LONG_CALLS
 from bench.systems.web.servers import Servers, forget_deployment, missing, running, start_nodes, started
@@ -86,12 +87,12 @@ def compare(names: Sequence[str], workers: int, rounds: int, seconds: float, par
         for _ in range(rounds):
             for call, name in product(calls, turns):
                 if call in CALLS[name]:
-                    found[call, name].append(systems[name].measure(call, seconds))
+                    found[call, name].append(undisturbed(systems[name].measure, call, seconds))
             turns.rotate()
             if (connection := systems.get("connection")) is not None:
                 alone = connection._replace(workers=connection.workers[:1])
                 for call in LONG_CALLS:
-                    found[call, "connection"].append(alone.measure(call, seconds))
+                    found[call, "connection"].append(undisturbed(alone.measure, call, seconds))
         for name, deployment in systems.items():
             require_all_bookings(name, deployment.done, deployment.workers[0].ask("totals"))
         for (call, name), figures in found.items():

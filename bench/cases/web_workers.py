@@ -26,6 +26,7 @@ from bench.harness.cluster import ANSWER_S, Worker, python, worker_processes
 from bench.harness.folders import scratch
 from bench.harness.options import argument_parser, numbers
 from bench.harness.output import emit, reporting_failure
+from bench.harness.rounds import undisturbed
 from bench.harness.usage import family_processor_s
 from bench.systems.web.servers import (
     LEASED,
@@ -146,7 +147,7 @@ def compare(systems: Sequence[str], loads: Sequence[Load], rounds: int, seconds:
                 # A deployment that fails is not put back, because its workers may still owe answers.
                 if deployment := deployments.pop((system, load.link), None):
                     with reporting_failure(f"{system}, {load.link}"):
-                        figures = deployment.measure(load, seconds)
+                        figures = undisturbed(deployment.measure, load, seconds)
                         found[load].setdefault(system, []).append(figures)
                         deployments[system, load.link] = deployment
         for load, measured in found.items():

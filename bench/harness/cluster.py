@@ -101,6 +101,7 @@ class Cluster:
     folder: the parent of the data directories. None: the nodes keep nothing on disk.
     machine: whether the nodes have the key-value state machine.
     keys: the number of keys with which that machine begins.
+    compared: the name of one of `compared_machines.MACHINES` that the nodes have instead.
     objects: whether the nodes have a replicated dictionary and locks.
     stamped: whether the nodes note when they send, receive and write.
     settings: the settings that differ from the defaults.
@@ -115,6 +116,7 @@ class Cluster:
         channels: bool = False,
         machine: bool = False,
         keys: int = 0,
+        compared: str = "",
         objects: bool = False,
         stamped: bool = False,
         settings: Mapping[str, object] | None = None,
@@ -124,6 +126,7 @@ class Cluster:
         self.channels = channels
         self.machine = machine
         self.keys = keys
+        self.compared = compared
         self.objects = objects
         self.stamped = stamped
         self.settings = dict(settings or {})
@@ -142,6 +145,7 @@ class Cluster:
             "channels": self.channels,
             "machine": self.machine,
             "keys": self.keys,
+            "compared": self.compared,
             "objects": self.objects,
             "stamped": self.stamped,
             "settings": self.settings,

@@ -12,6 +12,7 @@ import msgspec
 from bench.harness.cluster import Worker
 from bench.harness.folders import scratch
 from bench.harness.output import emit, reporting_failure
+from bench.harness.rounds import undisturbed
 from bench.harness.usage import Usage
 
 __all__ = [
@@ -36,6 +37,8 @@ type Via = Literal[
     "dict reads",
     "machine",
     "machine reads",
+    "counter",
+    "stock",
     "async for",
     "for",
     "watches",
@@ -50,6 +53,8 @@ REQUESTS: Final[dict[Via, str]] = {
     "dict reads": "dictionary get from a client",
     "machine": "apply",
     "machine reads": "query from a client",
+    "counter": "count a command",
+    "stock": "change a map",
     "async for": "read the log in a task",
     "for": "read the log in a thread",
     "watches": "append and watch from a client",
@@ -73,6 +78,7 @@ class Load(msgspec.Struct, frozen=True):
 
     watches: the number of watches that must have received the entry before a request ends.
     keys: the number of keys among which a read at a node chooses. 0: it is another kind of load.
+    operations: the number of operations in each command. The rate and the processor time are those of operations.
     """
 
     via: Via
@@ -80,11 +86,13 @@ class Load(msgspec.Struct, frozen=True):
     in_flight: int
     watches: int = 0
     keys: int = 0
+    operations: int = 1
 
     def __str__(self) -> str:
         size = f"{self.payload_bytes} B" if self.payload_bytes < 1024 else f"{self.payload_bytes >> 10} KiB"
         watches = f", {self.watches:,} watching" if self.watches else ""
-        return f"{REQUESTS[self.via]}, {size}, {self.in_flight:,} in flight{watches}"
+        operations = f", {self.operations:,} operations each" if self.operations > 1 else ""
+        return f"{REQUESTS[self.via]}, {size}, {self.in_flight:,} in flight{watches}{operations}"
 
 
 def read_loads(key_count: int = READ_KEYS) -> tuple[Load, ...]:
@@ -116,9 +124,9 @@ def run_load(driver: Worker, pids: list[int], load: Load, seconds: float) -> Mea
     answer = driver.ask("load", seconds=seconds, **fields)
     if not answer["commits"]:
         raise RuntimeError(f"no request succeeded: {load}")
-    cpu_us = usage.cpu_us(answer["commits"])
+    cpu_us = usage.cpu_us(answer["commits"] * load.operations)
     return Measurement(
-        answer["commits_per_s"],
+        answer["commits_per_s"] * load.operations,
         answer["p50_ms"],
         answer["p99_ms"],
         cpu_us,
@@ -181,10 +189,16 @@ def measure(system: System[Session], loads: list[Load], seconds: float, parent: 
     """Run these loads in order on a new cluster, and print their figures. parent: see `scratch`."""
     with reporting_failure(system.name), scratch(parent) as folder, system.start(folder) as session:
         for load in loads:
-            found = session.measure(load, seconds)
+            found = undisturbed(_reporting_failed_requests, system.name, session, load, seconds)
             emit(system=system.name, load=str(load), **msgspec.structs.asdict(found))
-            if found.failed:
-                emit(error=f"{system.name}, {load}: {found.failed} requests failed")
+
+
+def _reporting_failed_requests(name: str, session: Session, load: Load, seconds: float) -> Measurement:
+    """Measure a load. Failed requests are reported here, so that a repetition of the round does not hide them."""
+    found = session.measure(load, seconds)
+    if found.failed:
+        emit(error=f"{name}, {load}: {found.failed} requests failed")
+    return found
 
 
 def is_installed(system: System[object]) -> bool:

@@ -15,6 +15,7 @@ from importlib import metadata
 from pathlib import Path
 
 from bench.harness.folders import ROOT
+from bench.harness.rounds import STOLEN_SHARE_MAX
 from bench.report.results import Case, Results
 from support.postgresql import postgresql_folder
 
@@ -50,7 +51,8 @@ def new_results(is_trial: bool) -> Results:
     commit = _output("git", "rev-parse", "--short", "HEAD") or "unknown"
     if _output("git", "status", "--porcelain", "src", "support", "bench", ":!bench/results.json"):
         commit += " with changes"
-    return Results(is_trial, commit, time.strftime("%Y-%m-%d"), _hardware(), _software())
+    date = time.strftime("%Y-%m-%d")
+    return Results(is_trial, commit, date, _hardware(), _software(), stolen_share_max=STOLEN_SHARE_MAX)
 
 
 def _output(*command: str) -> str:

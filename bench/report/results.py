@@ -109,7 +109,11 @@ class Case(msgspec.Struct):
 
 
 class Results(msgspec.Struct):
-    """One run. is_trial: it used tiny sizes, so its figures mean nothing."""
+    """One run.
+
+    is_trial: it used tiny sizes, so its figures mean nothing.
+    stolen_share_max: it repeated the rounds whose steal time exceeded this share, or 0 if it did not look at that.
+    """
 
     is_trial: bool
     commit: str
@@ -117,6 +121,7 @@ class Results(msgspec.Struct):
     hardware: str
     software: list[str]
     cases: dict[str, Case] = msgspec.field(default_factory=dict)
+    stolen_share_max: float = 0.0
 
     def __getitem__(self, name: str) -> Case:
         return self.cases.get(name, Case())

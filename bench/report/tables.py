@@ -5,6 +5,7 @@ from statistics import median
 from typing import Final
 
 from bench.harness.loads import read_loads
+from bench.harness.rounds import ATTEMPTS_MAX, REPEATS_SHARE_MAX
 from bench.report.django_pages import django_pages, django_transactions
 from bench.report.log_uses import log_uses
 from bench.report.markdown import NOT_MEASURED, paragraph, table, with_trial_warning
@@ -20,6 +21,7 @@ __all__ = ["BLOCKS"]
 
 type Block = Callable[[Results], str]
 
+REQUESTS: Final = "requests per second"
 READS: Final = frozenset(map(str, read_loads()))
 
 
@@ -54,7 +56,7 @@ def _columns(case: Case, key: str, columns: dict[str, str]) -> str:
     return table([key, *columns.values()], rows)
 
 
-def _comparison(case: Case, *others: str) -> str:
+def _comparison(case: Case, *others: str, title: str = REQUESTS) -> str:
     """Return the rates, with a column for each system. One that is clearly the best of its row is bold."""
     systems = [name for name in ("totora", *others) if case.select(system=name)]
     loads = [
@@ -69,7 +71,22 @@ def _comparison(case: Case, *others: str) -> str:
         is_clear = best and not best.varies and rest and all(map(best.differs_from, rest))
         return [load, *(f"**{each}**" if is_clear and each is best else each or "" for each in cells)]
 
-    return table(["requests per second", *systems], map(row, loads)) if loads else NOT_MEASURED
+    return table([title, *systems], map(row, loads)) if loads else NOT_MEASURED
+
+
+def _disturbances(results: Results) -> str:
+    """Return the sentence about the rounds that were repeated, or "" if the run has not measured the steal time."""
+    if not results.stolen_share_max:
+        return ""
+    repeats = [case.samples("repeats") for case in results.cases.values()]
+    repeated = sum(count > 0 for counts in repeats for count in counts)
+    remaining = sum(len(case.select(is_disturbed=True)) for case in results.cases.values())
+    return (
+        f" A round in which the host withheld more than {results.stolen_share_max * 100:g} % of the processor time "
+        f"is repeated up to {ATTEMPTS_MAX - 1} times, until that has added {REPEATS_SHARE_MAX * 100:g} % to "
+        f"the benchmark's time, and the least disturbed attempt counts (rounds repeated: {repeated}; still "
+        f"disturbed: {remaining})."
+    )
 
 
 def machine(results: Results) -> str:
@@ -83,17 +100,18 @@ def machine(results: Results) -> str:
         results,
         f"Commit {results.commit} was measured on {results.date}, on {results.hardware}, with "
         f"{', '.join(results.software)}.{later} A round trip on loopback and one `fdatasync`, the minimum "
-        f"for a durable write, {f'took {floor_us} µs' if floor_us else 'were not measured'}.",
+        f"for a durable write, {f'took {floor_us} µs' if floor_us else 'were not measured'}."
+        f"{_disturbances(results)}",
     )
 
 
-def _library_tables(case: Case) -> list[str]:
+def _library_tables(case: Case, title: str = REQUESTS) -> list[str]:
     """The rates of all libraries, and totora's latency and processor time."""
     own = case.with_lines(case.select(system="totora"))
     columns = {"p50_ms": "totora: p50, ms", "p99_ms": "p99, ms", "cpu_us": "processor time, µs"}
     if not case.lines:
         return [NOT_MEASURED]
-    return [_comparison(case, *LIBRARIES), _columns(own, "load", columns)]
+    return [_comparison(case, *LIBRARIES, title=title), _columns(own, "load", columns)]
 
 
 def libraries(results: Results) -> str:
@@ -111,6 +129,14 @@ def reads(results: Results) -> str:
     return "\n\n".join(_library_tables(case.with_lines(lines)))
 
 
+def machines(results: Results) -> str:
+    return "\n\n".join(_library_tables(results["machines"], "operations per second"))
+
+
+def restarts(results: Results) -> str:
+    return _columns(results["machines"], "log", {"restart_ms": "restart, ms"})
+
+
 def etcd_api(results: Results) -> str:
     return _comparison(results["etcd_api"], "etcd")
 
@@ -125,6 +151,7 @@ MEASURED_BY: Final[dict[Block, str]] = {
     libraries: "compare",
     reads: "compare",
     log_uses: "log_uses",
+    machines: "machines",
     steady: "steady",
     failover: "failover",
     sqlite_shop: "sqlite_shop",
@@ -135,9 +162,12 @@ MEASURED_BY: Final[dict[Block, str]] = {
     web_workers: "web_workers",
     etcd_api: "etcd_api",
 }
-"""The blocks that begin with a command. The others combine several benchmarks."""
+"""The blocks that begin with a command. The others combine several benchmarks, or follow such a block."""
 
 BLOCKS: Final[dict[str, Block]] = {
-    **{block.__name__: block for block in (headline, databases, opening, machine, django_transactions)},
+    **{
+        block.__name__: block
+        for block in (headline, databases, opening, machine, restarts, django_transactions)
+    },
     **{block.__name__: _after_command(name, block) for block, name in MEASURED_BY.items()},
 }

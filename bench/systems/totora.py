@@ -25,6 +25,7 @@ class Totora:
     channels: whether a thread sends the entries through the channels of `RaftNode`, one in each request.
     machine: whether the nodes have a key-value state machine in memory.
     keys: the number of keys with which that machine begins.
+    compared: the name of one of `compared_machines.MACHINES` that the nodes have instead.
     entries: the number of entries of 16 bytes that are written before the first load.
     """
 
@@ -39,6 +40,7 @@ class Totora:
         channels: bool = False,
         machine: bool = False,
         keys: int = 0,
+        compared: str = "",
         entries: int = 0,
         name: str = "totora",
     ) -> None:
@@ -48,6 +50,7 @@ class Totora:
         self.channels = channels
         self.machine = machine
         self.keys = keys
+        self.compared = compared
         self.entries = entries
         self.name = name
 
@@ -61,6 +64,7 @@ class Totora:
             channels=self.channels,
             machine=self.machine,
             keys=self.keys,
+            compared=self.compared,
             settings=SETTINGS,
         ) as cluster:
             if self.entries:
@@ -79,7 +83,7 @@ class _Session:
     def measure(self, load: Load, seconds: float) -> Measurement:
         if load.keys:
             return run_reads(self.cluster.workers.values(), self.cluster.leader, load, seconds)
-        if load.via in ("node", "dict", "machine", "async for", "for"):
+        if load.via in ("node", "dict", "machine", "counter", "stock", "async for", "for"):
             return run_load(self._leader, self._pids, load, seconds)
         client = self.cluster.client(self._leader.id)
         try:

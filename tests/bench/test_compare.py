@@ -1,7 +1,6 @@
 """Tests of the comparison of linearizable reads."""
 
 import json
-import subprocess
 from types import SimpleNamespace
 
 import pytest
@@ -9,34 +8,17 @@ import pytest
 from bench.__main__ import CASES
 from bench.cases import compare
 from bench.harness import loads
-from bench.harness.folders import ROOT
 from bench.harness.loads import read_loads, run_reads
 from bench.harness.machine import get_random, with_keys
 from bench.report.results import Case, Results
 from bench.report.summary import BUSY
 from bench.report.tables import BLOCKS
-from bench.systems import libraries
 from support.ports import free_addresses
 from support.waiting import run
+from tests.bench.conftest import KEYS
 from totora import Node
 
-KEYS = 100
 SYSTEMS = ["totora", "etcd's raft", "hashicorp/raft"]
-
-
-@pytest.fixture(scope="module")
-def root_with_program(tmp_path_factory):
-    """Build the current source for Go. That can take minutes, so its tests run only before a release."""
-    root = tmp_path_factory.mktemp("peers")
-    command = ["go", "build", "-buildvcs=false", "-o", root / "build/peers/go-raft-node", "."]
-    subprocess.run(command, cwd=ROOT / "bench/systems/go", check=True)
-    return root
-
-
-@pytest.fixture(params=[0, 1], ids=["etcd", "hashicorp"])
-def library(request, root_with_program, monkeypatch):
-    monkeypatch.setattr(libraries, "ROOT", root_with_program)
-    return libraries.go_libraries(KEYS)[request.param]
 
 
 def block_of(name, lines):

@@ -20,7 +20,12 @@ const kept = 100_000
 
 type proposal struct {
 	data   []byte
-	answer chan error
+	answer chan outcome
+}
+
+type outcome struct {
+	result any
+	err    error
 }
 
 // etcdNode is etcd's raft with etcd's write-ahead log. One goroutine steps, sends, writes and syncs.
@@ -32,12 +37,13 @@ type etcdNode struct {
 	inbox     chan *raftpb.Message
 	proposals chan proposal
 	entries   []*raftpb.Entry
-	waiting   []chan error
+	waiting   []chan outcome
+	fsm       *machine
 	reads     *sharedReads
 	leads     atomic.Bool
 }
 
-func startEtcd(id int, dir string, addresses []string) node {
+func startEtcd(id int, dir string, addresses []string, fsm *machine) node {
 	raft.SetLogger(&raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)})
 	storage := raft.NewMemoryStorage()
 	members := &raftpb.ConfState{Voters: []uint64{1, 2, 3}}
@@ -55,6 +61,7 @@ func startEtcd(id int, dir string, addresses []string) node {
 		inbox:     make(chan *raftpb.Message, 4096),
 		proposals: make(chan proposal, 4096),
 		reads:     newSharedReads(),
+		fsm:       fsm,
 	}
 	go accept(must(net.Listen("tcp", addresses[id-1])), n.inbox)
 	go n.run(uint64(id))
@@ -63,10 +70,11 @@ func startEtcd(id int, dir string, addresses []string) node {
 
 func (n *etcdNode) isLeader() bool { return n.leads.Load() }
 
-func (n *etcdNode) propose(data []byte) error {
-	answer := make(chan error, 1)
+func (n *etcdNode) propose(data []byte) (any, error) {
+	answer := make(chan outcome, 1)
 	n.proposals <- proposal{data, answer}
-	return <-answer
+	done := <-answer
+	return done.result, done.err
 }
 
 func (n *etcdNode) run(id uint64) {
@@ -101,7 +109,7 @@ func (n *etcdNode) run(id uint64) {
 
 func (n *etcdNode) take(p proposal) {
 	if !n.isLeader() {
-		p.answer <- errors.New("not the leader")
+		p.answer <- outcome{err: errors.New("not the leader")}
 		return
 	}
 	n.entries = append(n.entries, &raftpb.Entry{Data: p.data})
@@ -113,8 +121,11 @@ func (n *etcdNode) handleReady() {
 	ready := n.raw.Ready()
 	leader := n.raw.BasicStatus().RaftState == raft.StateLeader
 	for _, entry := range ready.CommittedEntries {
-		if leader && len(entry.Data) > 0 {
-			n.waiting[0] <- nil
+		if len(entry.Data) == 0 {
+			continue
+		}
+		if result := n.fsm.execute(entry.Data); leader {
+			n.waiting[0] <- outcome{result: result}
 			n.waiting = n.waiting[1:]
 		}
 	}

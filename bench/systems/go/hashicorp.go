@@ -12,15 +12,21 @@ import (
 	"github.com/hashicorp/raft-wal"
 )
 
-type machine struct{ applied uint64 }
+// hashicorpMachine gives a machine the methods of raft.BatchingFSM. Its snapshots are empty.
+type hashicorpMachine struct{ *machine }
 
-func (m *machine) Apply(*raft.Log) any { m.applied++; return nil }
-func (m *machine) ApplyBatch(logs []*raft.Log) []any {
-	m.applied += uint64(len(logs))
-	return make([]any, len(logs))
+func (m hashicorpMachine) Apply(log *raft.Log) any { return m.execute(log.Data) }
+func (m hashicorpMachine) ApplyBatch(logs []*raft.Log) []any {
+	results := make([]any, len(logs))
+	for at, log := range logs {
+		if log.Type == raft.LogCommand { // A batch may also have a change of the members.
+			results[at] = m.execute(log.Data)
+		}
+	}
+	return results
 }
-func (m *machine) Snapshot() (raft.FSMSnapshot, error) { return snapshot{}, nil }
-func (m *machine) Restore(r io.ReadCloser) error       { return r.Close() }
+func (hashicorpMachine) Snapshot() (raft.FSMSnapshot, error) { return snapshot{}, nil }
+func (hashicorpMachine) Restore(r io.ReadCloser) error       { return r.Close() }
 
 type snapshot struct{}
 
@@ -32,9 +38,15 @@ type hashicorpNode struct{ *raft.Raft }
 
 func (n hashicorpNode) isLeader() bool { return n.State() == raft.Leader && n.AppliedIndex() > 0 }
 
-func (n hashicorpNode) propose(data []byte) error { return n.Apply(data, 10*time.Second).Error() }
+func (n hashicorpNode) propose(data []byte) (any, error) {
+	future := n.Apply(data, 10*time.Second)
+	if err := future.Error(); err != nil {
+		return nil, err
+	}
+	return future.Response(), nil
+}
 
-func startHashicorp(id int, dir string, addresses []string) node {
+func startHashicorp(id int, dir string, addresses []string, fsm *machine) node {
 	config := raft.DefaultConfig()
 	config.LocalID = raft.ServerID(strconv.Itoa(id))
 	config.MaxAppendEntries = 1024
@@ -46,7 +58,7 @@ func startHashicorp(id int, dir string, addresses []string) node {
 	layer := must(raft.NewTCPTransportWithConfig(address.String(), address, &raft.NetworkTransportConfig{
 		MaxPool: 3, Timeout: 10 * time.Second, Logger: config.Logger}))
 	snapshots := must(raft.NewFileSnapshotStoreWithLogger(dir, 1, config.Logger))
-	r := must(raft.NewRaft(config, &machine{}, cached, logs, snapshots, layer))
+	r := must(raft.NewRaft(config, hashicorpMachine{fsm}, cached, logs, snapshots, layer))
 	if id == 1 {
 		var servers []raft.Server
 		for i, a := range addresses {

@@ -9,12 +9,14 @@ import (
 )
 
 type command struct {
-	Do        string  `json:"do"`
-	Payload   int     `json:"payload_bytes"`
-	InFlight  int     `json:"in_flight"`
-	Seconds   float64 `json:"seconds"`
-	Keys      int     `json:"keys"`
-	ForwardTo string  `json:"forward_to"`
+	Do         string  `json:"do"`
+	Payload    int     `json:"payload_bytes"`
+	InFlight   int     `json:"in_flight"`
+	Seconds    float64 `json:"seconds"`
+	Keys       int     `json:"keys"`
+	Via        string  `json:"via"`
+	Operations int     `json:"operations"`
+	ForwardTo  string  `json:"forward_to"`
 }
 
 // load runs InFlight callers. Each sends its next request as soon as it has a response.

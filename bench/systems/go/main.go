@@ -12,7 +12,8 @@ import (
 
 type node interface {
 	isLeader() bool
-	propose(data []byte) error
+	// propose returns what the machine of this node has returned for the entry.
+	propose(data []byte) (any, error)
 	// prepareReads is called at the leader first. forwardTo is a free address, for reads that followers forward.
 	prepareReads(state *store, forwardTo string) reader
 }
@@ -29,9 +30,10 @@ func must[T any](value T, err error) T {
 }
 
 func main() {
-	start := map[string]func(int, string, []string) node{"etcd": startEtcd, "hashicorp": startHashicorp}
+	start := map[string]func(int, string, []string, *machine) node{"etcd": startEtcd, "hashicorp": startHashicorp}
 	check(os.MkdirAll(os.Args[3], 0o755))
-	running := start[os.Args[1]](must(strconv.Atoi(os.Args[2])), os.Args[3], os.Args[4:])
+	fsm := newMachine()
+	running := start[os.Args[1]](must(strconv.Atoi(os.Args[2])), os.Args[3], os.Args[4:], fsm)
 	in, out := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
 	var get reader
 	for c := (command{}); in.Decode(&c) == nil; c = (command{}) {
@@ -42,10 +44,18 @@ func main() {
 			state := newStore(c.Keys)
 			get = running.prepareReads(state, c.ForwardTo)
 			check(out.Encode(map[string]int{"keys": len(state.values)}))
+		case c.Do == "prepare_stock":
+			fsm.prepareStock()
+			check(out.Encode(map[string]bool{"stock": true}))
+		case c.Via == "stock":
+			check(out.Encode(load(c, restocking(running, c.Operations))))
 		case c.Keys > 0:
 			check(out.Encode(load(c, func() error { return readRandomKey(get, c.Keys) })))
 		default:
-			check(out.Encode(load(c, func() error { return running.propose(make([]byte, c.Payload)) })))
+			check(out.Encode(load(c, func() error {
+				_, err := running.propose(make([]byte, c.Payload))
+				return err
+			})))
 		}
 	}
 }
