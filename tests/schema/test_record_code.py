@@ -8,9 +8,21 @@ from uuid import UUID
 import attrs
 import pytest
 
-from tests.facade.records.kinds import CHANGED, INVENTED, WHOLE, Stamped, Taxed, changed, view
+from tests.facade.records.kinds import (
+    CHANGED,
+    HARMLESS_RESULTS,
+    INVENTED,
+    LOST_SUBCLASSES,
+    WHOLE,
+    Booking,
+    Stamped,
+    Taxed,
+    changed,
+    view,
+)
 from totora import InvalidRequest
 from totora.raft.wire.entries import EntryCodec
+from totora.schema.lost_parts import result_check
 
 
 def arriving(hint, value):
@@ -32,10 +44,47 @@ def test_ordinary_record_is_accepted(name):
     assert view(arriving(hint, value)) == view(value)
 
 
-def test_default_from_a_clock_is_refused_although_it_changes_rarely():
+def test_default_from_a_clock_or_a_die_is_refused_although_it_changes_rarely():
     with pytest.raises(InvalidRequest, match=r"Stamped.second"):
         arriving(Stamped, {})
-    assert arriving(Stamped, {"second": 5}) == Stamped(5)
+    with pytest.raises(InvalidRequest, match=r"Stamped.die"):
+        arriving(Stamped, {"second": 5})
+    assert arriving(Stamped, {"second": 5, "die": 3}) == Stamped(5, 3)
+
+
+@pytest.mark.parametrize("name", LOST_SUBCLASSES)
+def test_result_keeps_a_subclass_with_another_meaning(name):
+    hint, make = LOST_SUBCLASSES[name]
+    with pytest.raises(ValueError, match="behaves differently"):
+        result_check(hint)(make())
+
+
+@pytest.mark.parametrize("name", HARMLESS_RESULTS)
+def test_result_may_have_further_parts(name):
+    hint, make = HARMLESS_RESULTS[name]
+    assert result_check(hint)(make()) is None
+
+
+@dataclass
+class Page:
+    bookings: list[Booking]
+
+    def __post_init__(self):
+        self._size = None
+        for at, booking in enumerate(self.bookings):
+            booking.position = at
+
+    @property
+    def size(self):
+        self._size = self._size or len(self.bookings)
+        return self._size
+
+
+def test_cache_and_stale_positions_are_no_change():
+    page = Page([Booking(1), Booking(2)])
+    assert page.size == 2
+    page.bookings.reverse()
+    assert [each.position for each in arriving(Page, page).bookings] == [0, 1]
 
 
 def test_stored_entry_is_never_refused():

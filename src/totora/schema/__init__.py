@@ -35,6 +35,7 @@ It has these modules:
 - `frozen_time`: recognizes the classes with which freezegun replaces dates and times.
 - `generics`: replaces the type variables of generic classes by the types that a class uses for them.
 - `hints`: resolves the annotations of users, and finds the types in them that msgspec cannot encode.
+- `hook_reader`: reads from the code of a record's hooks and default factories what their results alone cannot tell.
 - `interface`: the calls of one release, as callers and nodes describe them to each other.
 - `json_comparison`: checks that the JSON data of a decoded value means the same as the data that was given.
 - `json_places`: a position in a type, which writes its values as JSON data, and reshapes such data for MessagePack.

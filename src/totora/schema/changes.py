@@ -19,8 +19,9 @@ from msgspec.structs import astuple
 
 from .annotations import has_extra_items, is_msgspec_record
 from .copies import CONSTANT
+from .hook_reader import derived_attributes
 from .models import is_model
-from .record_code import NO_COPY, RecordCode, has_code
+from .record_code import NO_COPY, RecordCode, describe_overwritten, differing_attributes, has_code
 from .type_info import (
     MAP_TYPES,
     MAPS,
@@ -31,6 +32,7 @@ from .type_info import (
     class_of,
     classes_in,
     field_values_of,
+    fields_of,
     type_info,
     types_in,
     walk,
@@ -147,7 +149,8 @@ class ChangeSearch:
         self._root = type_info(hint)
         self._places: dict[int, _Place] = {}
         """The places that values have reached so far, by the `id` of their type."""
-        self.runs_code: Final = any(map(has_code, classes_in(hint)))
+        self._with_code: Final = frozenset(filter(has_code, classes_in(hint)))
+        self.runs_code: Final = bool(self._with_code)
 
     def find(self, root: Any, copy: Any = NO_COPY) -> list[Conversion | Omission]:
         """Return the records and enum members that arrive as another class, and the parts that do not arrive.
@@ -165,6 +168,8 @@ class ChangeSearch:
             value, info, copy = waiting.pop()
             kind = type(value)
             place = self._places.get(id(info)) or self._places.setdefault(id(info), _Place(info))
+            if type(copy) is kind and (problem := self._attribute_of_enclosing_hook(value, copy, compared)):
+                yield Omission(kind, problem, is_replaced=True)
             if kind in place.flat or (not place.has_records and _is_plain_and_flat(value)):
                 continue
             if isinstance(value, Enum):
@@ -183,9 +188,8 @@ class ChangeSearch:
                 copy = code.decoded(value)
             if target.kind is kind or not _is_record(kind):
                 yield from target.omitted(value, copy)
-            elif (
-                type(copy) is not kind
-            ):  # A hook may give a part its class again, as from a dictionary in `Any`.
+            # A hook may give a part its class again, for example from a dictionary in place of `Any`.
+            elif type(copy) is not kind:
                 yield Conversion(kind, target.kind)
             if code is not None and (code.has_code or target.kind is not kind):
                 yield from _changed_by_code(target, code, value, form, copy, compared)
@@ -199,6 +203,16 @@ class ChangeSearch:
                 waiting += [
                     (part, inner, each) for (part, inner), each in pairs if type(part) not in CONSTANT
                 ]
+
+    def _attribute_of_enclosing_hook(self, value: Any, copy: Any, compared: dict[int, object]) -> str | None:
+        """Describe an attribute of a record without code that another hook resets, as in `line.state = "open"`."""
+        kind = type(value)
+        if kind in self._with_code or not 0 < len(fields_of(kind)) < len(getattr(copy, "__dict__", ())):
+            return None
+        for name in differing_attributes(value, copy, compared):
+            if not any(name in derived_attributes(each) for each in self._with_code):
+                return describe_overwritten(kind, name)
+        return None
 
 
 def _changed_by_code(

@@ -6,12 +6,10 @@ are only compared with decoded copies.
 """
 
 import dataclasses
-from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
-from dis import get_instructions
 from functools import cached_property
-from inspect import getattr_static, isdatadescriptor, isfunction, ismemberdescriptor, unwrap
+from inspect import getattr_static, isdatadescriptor, isfunction, ismemberdescriptor
 from typing import Any, Final
 
 from .analyses import once_per_type
@@ -21,16 +19,12 @@ from .copies import CONSTANT
 from .decoding import decoder_of
 from .defaults import is_constant
 from .depth import DEPTH_MAX
+from .hook_reader import derived_attributes, names_clock_or_random
 from .models import encode
 from .type_info import HOOKS, RecordInfo, class_of, field_values_of, fields_of
 
 NO_COPY: Final = object()
 """Stands for the decoded copy of a part, if that copy is not known."""
-
-_CLOCKS: Final = frozenset(("today", "now", "utcnow", "time", "time_ns"))
-"""The names by which a default factory reads a clock. Two calls in a row may give the same value, but a replay not."""
-
-_ADVICE: Final = 'see "Records with __post_init__" in the manual before you edit that code'
 
 
 @once_per_type
@@ -81,7 +75,7 @@ class RecordCode:
 
         value: the record, or the plain data that stands in its place.
         sent: the fields that the value has.
-        compared: the copies that were compared before, by their IDs. This copy is added.
+        compared: see `differing_attributes`.
         """
         is_record = isinstance(value, self._kind)
         arrived = field_values_of(copy)
@@ -89,21 +83,13 @@ class RecordCode:
         names: Iterable[str] = sent if is_record else sent.keys() & _fields_without_parameter(self._kind)
         for name in names:
             if name in self._encoded and not self._is_same_field(name, sent[name], arrived[name]):
-                return self._overwritten(name)
+                return describe_overwritten(self._kind, name)
         if not is_record:
             return None
-        for name in _differing_attributes(value, copy, compared):
-            # A derived attribute is stale after a field has changed, and the receiver is right to derive it again.
-            if name not in _derived_attributes(self._kind) or name in self._varying(value):
-                return self._overwritten(name)
+        for name in differing_attributes(value, copy, compared):
+            if not _may_be_stale(self._kind, name) or name in self._varying(value):
+                return describe_overwritten(self._kind, name)
         return None
-
-    def _overwritten(self, name: str) -> str:
-        return (
-            f"{self._kind.__name__}.{name} would arrive with another value, because each receiver runs the "
-            "__post_init__ and the setters of a record again. If you have changed the record since its creation, create "
-            f"it anew. Otherwise move that code to where the record is created, but {_ADVICE}"
-        )
 
     def invented(self, value: Any, sent: Collection[str]) -> str | None:
         """Describe a part for which each receiver would compute another value, or return None.
@@ -114,8 +100,8 @@ class RecordCode:
         missing = [name for name in self.computed if name not in sent]
         if not missing and not self.has_code:
             return None
-        from_clock = (name for name in missing if _reads_clock(self.computed[name]))
-        name = next(from_clock, None) or next(self._varying(value), None)
+        unrepeatable = (name for name in missing if names_clock_or_random(self.computed[name]))
+        name = next(unrepeatable, None) or next(self._varying(value), None)
         if name is None:
             return None
         kind = self._kind.__name__
@@ -128,7 +114,7 @@ class RecordCode:
             return
         ones, others = field_values_of(one), field_values_of(other)
         yield from (name for name in ones if name in self._encoded and not _is_same(ones[name], others[name]))
-        yield from _differing_attributes(one, other, {})
+        yield from differing_attributes(one, other, {})
 
     def _is_same_field(self, name: str, sent: Any, arrived: Any) -> bool:
         """Whether a field differs at most by what decoding itself does, which makes a `Decimal` of 0.1, for example."""
@@ -156,11 +142,21 @@ def _is_same(one: Any, other: Any) -> bool:
     return content_of(one, set(), 2 * DEPTH_MAX) == content_of(other, set(), 2 * DEPTH_MAX)
 
 
-def _differing_attributes(record: Any, copy: Any, compared: dict[int, object]) -> list[str]:
-    """Return the public attributes besides the fields that decoding has set, and that differ in the sender's record.
+def describe_overwritten(kind: type, name: str) -> str:
+    return (
+        f"{kind.__name__}.{name} would arrive with another value, because each receiver runs the __post_init__ and "
+        "the setters of a record again. If you have changed the record since its creation, create it anew. Otherwise "
+        'move that code to where the record is created, but first see "Records with __post_init__" in the manual'
+    )
+
+
+def differing_attributes(record: Any, copy: Any, compared: dict[int, object]) -> list[str]:
+    """Return the visible attributes besides the fields that decoding has set, and that differ in the sender's record.
 
     An attribute that decoding does not set is no silent loss, because the receiver gets an AttributeError. One that
     refers to an enclosing record, as `line.parent` does, is left out because that record has been compared.
+
+    compared: the copies that were compared before, by their IDs. This copy is added.
     """
     kind, own, arrived = type(copy), getattr(record, "__dict__", {}), getattr(copy, "__dict__", {})
     compared[id(copy)] = copy
@@ -171,9 +167,24 @@ def _differing_attributes(record: Any, copy: Any, compared: dict[int, object]) -
         and own[name] is not arrived[name]
         and name not in fields_of(kind)
         and id(arrived[name]) not in compared
-        and not is_exempt_attribute(kind, name)
+        and (not is_exempt_attribute(kind, name) or _property_for(kind, name) is not None)
         and content_of(own[name], set()) != content_of(arrived[name], set())
     ]
+
+
+def _property_for(kind: type, name: str) -> property | None:
+    """Return the property through which callers see a private attribute, such as `status` for `_status`."""
+    member = getattr_static(kind, name[1:], None) if name.startswith("_") else None
+    return member if isinstance(member, property) else None
+
+
+def _may_be_stale(kind: type, name: str) -> bool:
+    """Whether an attribute follows from the fields, so that the receiver is right to compute it again.
+
+    That also holds behind a property without a setter, where a hook usually prepares a cache.
+    """
+    shown_by = _property_for(kind, name)
+    return name in derived_attributes(kind) or (shown_by is not None and shown_by.fset is None)
 
 
 def is_exempt_attribute(kind: type, name: object) -> bool:
@@ -191,41 +202,3 @@ def _fields_without_parameter(kind: Any) -> frozenset[str]:
         dataclasses.fields(kind) if dataclasses.is_dataclass(kind) else getattr(kind, "__attrs_attrs__", ())
     )
     return frozenset(each.name for each in fields if not each.init)
-
-
-@once_per_type
-def _derived_attributes(kind: Any) -> frozenset[str]:
-    """Return the attributes that the methods which decoding runs compute from the record.
-
-    An example is `self.total = sum(self.prices)`. In contrast, `self.items = []` only gives an attribute its first value.
-    The values alone cannot tell these cases apart: after `prices.clear()`, a stale total also differs from an initial
-    one. So this reads the instructions of the hooks, and of the methods that they name.
-    """
-    names, derived = list(HOOKS), set[str]()
-    for name in names:
-        for function in (unwrap(each) for base in kind.__mro__ if isfunction(each := vars(base).get(name))):
-            derived.update(_derived_in(function))
-            names += [each for each in function.__code__.co_names if each not in names]
-    return frozenset(derived)
-
-
-def _derived_in(function: Any) -> Iterator[str]:
-    """Yield the attributes that a function assigns from its variables, or uses again after an assignment."""
-    steps = list(get_instructions(function))
-    uses = Counter(step.argval for step in steps if step.opname.endswith("_ATTR"))
-    for at, step in enumerate(steps):
-        if step.opname != "STORE_ATTR":
-            continue
-        start = at
-        while start > 0 and (steps[start - 1].line_number or 0) >= (step.line_number or 0):
-            start -= 1
-        # Each target of the statement loads the record itself. One instruction can load two variables.
-        statement = " ".join(each.opname for each in steps[start : at + 1])
-        variables = statement.count("LOAD_FAST") + statement.count("LOAD_DEREF")
-        if variables > statement.count("STORE_ATTR") or uses[step.argval] > 1:
-            yield step.argval
-
-
-def _reads_clock(factory: Any) -> bool:
-    names = factory.__code__.co_names if isfunction(factory) else (getattr(factory, "__name__", ""),)
-    return not _CLOCKS.isdisjoint(names)

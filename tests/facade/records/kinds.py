@@ -3,6 +3,7 @@
 import enum
 import itertools
 import logging
+import random
 import threading
 import time
 from collections import deque
@@ -169,7 +170,64 @@ class Box[T]:
         self.part += self.part
 
 
+@dataclass
+class Review:
+    """Uses its attributes several times, but computes none of them from a field."""
+
+    total: int
+
+    def __post_init__(self):
+        self.status = "new"
+        if self.total > 1000:
+            self.status = "review"
+        logging.getLogger("shop").debug("%s for %d", self.status, self.total)
+        self.seats = {number: None for number in range(2) if number}
+        self._owner = None
+        self.left = self.total
+
+    @property
+    def owner(self):
+        return self._owner
+
+    @owner.setter
+    def owner(self, name):
+        self._owner = name
+
+
+@dataclass
+class Sprint:
+    tasks: list[Task]
+
+    def __post_init__(self):
+        for task in self.tasks:
+            task.phase = "planned"
+
+
+def begun_sprint():
+    sprint = Sprint([Task(1)])
+    sprint.tasks[0].phase = "begun"
+    return sprint
+
+
+@dataclass
+class Event:
+    text: str
+
+    def __post_init__(self):
+        self._id = new_id()
+
+    @property
+    def id(self):
+        return self._id
+
+
 CHANGED = {
+    "an attribute that begins as a field": (Review, lambda: changed(Review(9), left=7)),
+    "an attribute with two constants": (Review, lambda: changed(Review(1), status="paid")),
+    "an attribute from a comprehension": (Review, lambda: changed(Review(1), seats={1: "bob"})),
+    "an attribute behind a setter": (Review, lambda: changed(Review(1), owner="bob")),
+    "an attribute of an inner record": (Sprint, begun_sprint),
+    "a new ID behind a property": (Event, lambda: Event("a")),
     "a field that is reset": (Reset, lambda: changed(Reset(), status="paid")),
     "a new ID": (Numbered, Numbered),
     "a struct that converts": (Taxed, lambda: Taxed(100)),
@@ -212,9 +270,14 @@ class Dated:
     day: date = field(default_factory=date.today)
 
 
+def now_s():
+    return int(time.time())
+
+
 @dataclass
 class Stamped:
-    second: int = field(default_factory=lambda: int(time.time()))
+    second: int = field(default_factory=lambda: now_s() + 60)
+    die: int = field(default_factory=lambda: random.randrange(1, 2))
 
 
 INVENTED = {
@@ -346,6 +409,10 @@ class Booking:
     def signed(self):
         return self.sign * self.cents
 
+    @classmethod
+    def from_row(cls, row):
+        return cls(row[0])
+
 
 @dataclass
 class Refund(Booking):
@@ -362,7 +429,7 @@ class Debit(Booking):
 
 
 class Cancelled(Booking):
-    pass
+    is_cancelled = True
 
 
 @dataclass
@@ -398,6 +465,13 @@ class Stored(Booking):
 
     def __post_init__(self):
         assert self.password
+
+    def __str__(self):
+        return "a booking"
+
+    @classmethod
+    def from_row(cls, row):
+        return cls(*row)
 
 
 class WithHelper(Booking):
