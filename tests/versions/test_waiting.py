@@ -13,6 +13,7 @@ from tests.versions.kinds import KINDS, InMemory
 from tests.versions.site import RECOVERY_S, Site
 from totora import (
     ChangeFailed,
+    Client,
     ConfigurationError,
     LeaseLost,
     RaftError,
@@ -20,6 +21,8 @@ from totora import (
     SnapshotFailed,
     Unavailable,
 )
+from totora.offline.backup import open_backup
+from totora.raft.system.disk import RealDisk
 from totora.sim import World
 from totora.sim.world import SEGMENT_BYTES
 from totora.state.fingerprint import environment
@@ -191,12 +194,18 @@ def test_unchanged_node_verifies_the_commands_of_its_downtime(play, kind, pause_
 
 
 @both_kinds
-def test_waiting_node_delays_no_backup_and_refuses_a_snapshot(play, kind):
+def test_waiting_node_supplies_no_backup_and_is_named_by_other_requests(play, kind, tmp_path):
     async def scenario(site):
         site.resume_writes()
         await restart(site, 1, NEW)
         commit_index = site.hosts[3].raft.commit_index
-        assert (await take_backup(site)).index >= commit_index
+        (path := tmp_path / "backup").write_bytes((await take_backup(site)).content)
+        with open_backup(RealDisk(str(tmp_path), read_only=True), path.name) as backup:
+            assert backup.details.checkpoint.last_included_index >= commit_index
+        ports = site.world.client_ports(site.world.fork())
+        async with Client(site.world.addresses, machine=kind.machine(), ports=lambda: ports) as client:
+            with pytest.raises(ConfigurationError, match="node 1 cannot compare its state: it executes no"):
+                await client.compare()
         with pytest.raises(SnapshotFailed, match="no new commands"):
             await site.hosts[1].running.snapshot()
 

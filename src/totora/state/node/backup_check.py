@@ -134,6 +134,8 @@ class BackupCheck:
         # A report without `data` comes from a member whose state is in memory, so it has no such data to compare.
         if report.is_quarantined or report.data is None:
             return Agreement.UNCOMPARED
+        if report.is_waiting or own.is_waiting:
+            return Agreement.UNCOMPARED  # A waiting node does not reach the comparison.
         if self.is_halted:
             return Agreement.HALTED if halt_of(report) == halt_of(own) is not None else Agreement.DIFFERENT
         if halt_of(report) is not None:
