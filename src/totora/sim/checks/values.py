@@ -191,8 +191,8 @@ def _fields(value: Any) -> dict[str, Any]:
     kind: Any = type(value)
     # These records define how they are copied, but that form would hide the names of their fields.
     if is_model(kind):
-        others = (value.__pydantic_private__ or {}) | (value.__pydantic_extra__ or {})
-        return vars(value) | others | {"model_fields_set": value.model_fields_set}
+        others: dict[str, Any] = (value.__pydantic_private__ or {}) | (value.__pydantic_extra__ or {})
+        return {**vars(value), **others, "model_fields_set": value.model_fields_set}
     if fields_of(kind) and not hasattr(value, "__dict__"):
         return field_values_of(value)
     root: Any = object
