@@ -56,10 +56,10 @@ class Move(Shop):
         self.members = self.members[:size]
         self.start(*self.members)
         self.settle()
-        self._with_connection(create_tables)
+        self.with_connection(create_tables)
         self.write_rows()
 
-    def _with_connection(self, use, *ids, timeout_s=HANG_S):
+    def with_connection(self, use, *ids, timeout_s=HANG_S):
         with (
             self.client(*ids, timeout_s=timeout_s) as (_, database),
             closing(database.connect(isolation_level=None, timeout=timeout_s)) as db,
@@ -76,13 +76,13 @@ class Move(Shop):
             self.acknowledged = rows_in(db, READS)
             db.execute("COMMIT")
 
-        self._with_connection(write)
+        self.with_connection(write)
         self._first += ROWS
 
     def rows_at(self, id):
         """Return the rows with which this node answers, or None if it refuses."""
         try:
-            return self._with_connection(lambda db: rows_in(db, READS), id, timeout_s=1)
+            return self.with_connection(lambda db: rows_in(db, READS), id, timeout_s=1)
         except sqlite3.OperationalError, RaftError:
             return None
 

@@ -3,7 +3,6 @@
 Each test is a row of the table of all ways against all `DEPENDENCIES`, which share one database to save time.
 """
 
-import sqlite3
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -48,23 +47,19 @@ def new_member(move):
 def move_of_single_node(move):
     """The steps of docs/guide/members.md, while a program writes. The refusal of `replace` names them too."""
     move.begin(1)
-    move.versions[2], is_moved = move.other, threading.Event()
+    move.versions[2], is_moved, amounts = move.other, threading.Event(), {}
     move.start(2, options=["--join"])
     move.members.append(2)
 
-    def keep_writing():
-        while not is_moved.wait(0.2):
-            acknowledged = move.acknowledged
-            try:
-                move.write_rows()
-            except sqlite3.OperationalError as error:
-                # On a slow machine, a transaction outlasts the handover. Its repetition may then read other values.
-                if "has had no effect" not in str(error):
-                    raise
-                move.acknowledged = acknowledged
+    def keep_writing(db):
+        """`write_rows` will not do, because the other SQLite cannot repeat all of its statements."""
+        db.execute("CREATE TABLE amounts (id INTEGER PRIMARY KEY, amount)")
+        while not is_moved.wait(0.1):
+            insert = "INSERT INTO amounts VALUES (:id, round(:id / 200.0, 2)) RETURNING *"
+            amounts.update(db.execute(insert, {"id": len(amounts)}))
 
     with ThreadPoolExecutor(1) as threads:
-        writer = threads.submit(keep_writing)
+        writer = threads.submit(move.with_connection, keep_writing)
         try:
             refusal = move.refusal(f"members replace 1 2 {move.address(2)} --timeout {HANG_S}")
             assert "demote node 1 with `totora members demote`" in refusal
@@ -77,7 +72,7 @@ def move_of_single_node(move):
         writer.result()
     move.stop(1)
     move.members.remove(1)
-    move.write_rows()
+    assert move.with_connection(lambda db: dict(db.execute("SELECT * FROM amounts"))) == amounts
 
 
 def repair(move):
