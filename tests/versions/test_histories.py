@@ -3,12 +3,12 @@
 import pytest
 
 from tests.versions.__main__ import main
-from tests.versions.history import kind_of, play
+from tests.versions.history import play
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("seed", [seed for seed in range(16) if not kind_of(seed).has_apply])
+@pytest.mark.parametrize("seed", [*range(16), 19])
 def test_no_rule_is_broken(seed):
     play(seed)
 

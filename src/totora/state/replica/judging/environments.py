@@ -231,6 +231,9 @@ class Environments:
     def _wait(self) -> None:
         self.is_waiting = True
         self._context.local.halt_reason = WHY_WAITING
+        # The next start may replay the missed commands before it hears from any member, so it needs a record of them.
+        for report in self._reports.values():
+            self._former.note(report.program, self._raft.log.last_index)
         self._on_waiting()
         self._context.applier.review_release()
         self._ask_members()
