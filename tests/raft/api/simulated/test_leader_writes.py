@@ -124,6 +124,25 @@ def test_ended_block_cannot_write_although_its_node_leads(site):
     assert site.cluster.call(job, at=site.cluster.leader()) == ([1], 1)
 
 
+def test_unknown_write_is_decided_once_a_later_block_of_the_same_leader_has_written(site):
+    async def job(node):
+        async with node.leading() as first:
+            with pytest.raises(OutcomeUnknown):
+                await site.write(first, 1, timeout_s=0.2)
+        async with node.leading() as second:
+            assert second.term == first.term
+            await site.write(second, 2)
+            return await site.read(node)
+
+    cluster = site.cluster
+    leader = cluster.leader()
+    site.spawn(site.enter(), 0, leader).result()
+    cluster.pause(*cluster.others(leader))
+    read = cluster.spawn(job, at=leader)
+    cluster.advance(0.4).resume()
+    assert read.result() == cluster.advance(5).call(site.read) == [0, 1, 2]
+
+
 def test_former_block_cannot_write_after_its_node_is_elected_again(site):
     cluster = site.cluster
     old, former = cluster.leader(), site.enter()
