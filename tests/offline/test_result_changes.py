@@ -74,7 +74,7 @@ def test_replay_is_compared_as_far_as_the_types_allow(checker):
     report = check(WITH_FIELD)
     (warning,) = report.warnings
     assert "the new field Job.priority" in warning
-    assert "let a new command return a new struct" in warning
+    assert "let only a new command return the new data" in warning
     assert "cannot compare all of their results" in report.unchecked
 
     (warning,) = check(WITH_MEMBER.replace("else len(self.jobs)", "else Other()")).warnings

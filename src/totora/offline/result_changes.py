@@ -13,15 +13,12 @@ import msgspec
 
 from ..state.apply.checksum_entries import ChecksumEntry, checksum_named, differing_names
 from ..state.machine.checksums import fingerprints_before_additions, hides_fields
-from ..state.machine.result_members import HIDDEN_FIELDS
+from ..state.machine.result_members import HIDDEN_FIELDS, NEW_STRUCT
 from ..state.machine.signature import Signature
 
 PLACE_CHARACTERS_MAX: Final = 200
 
-_REMEDY: Final = (
-    "To keep the comparison, leave the results of old commands as they were, and let a new command return a new "
-    "struct"
-)
+_REMEDY: Final = f"To keep the comparison, leave the results of old commands as they were, and {NEW_STRUCT}"
 
 
 def uncompared_results(

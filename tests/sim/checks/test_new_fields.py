@@ -1,5 +1,6 @@
 """A release adds a field with a default to a record. The state may have it at once, but not the result of an old command."""
 
+import msgspec
 import pytest
 
 from tests.machinery.sources import loader
@@ -71,7 +72,7 @@ def test_old_command_must_not_set_the_field(upgrade, name):
 @pytest.mark.parametrize("name", ["struct", "dataclass", "pydantic"])
 def test_new_field_of_a_result_is_reported_with_its_place_and_remedy(upgrade, name):
     with pytest.raises(
-        Divergence, match=r"differ at result\.priority.*new command.*omit_defaults=True"
+        Divergence, match=r"differ at result\.priority.*omit_defaults=True.*new command"
     ) as raised:
         upgrade(*RECORDS[name], is_result=True)
     assert "clock" not in str(raised.value)
@@ -81,3 +82,37 @@ def test_result_may_have_a_field_that_its_encoding_omits(upgrade):
     upgrade(OMITTING, FIELD, is_result=True)
     with pytest.raises(Divergence, match=r"result\.priority.*must keep the results of old commands"):
         upgrade(OMITTING, FIELD, ", priority=1", is_result=True)
+
+
+RECEIPTS = """
+import dataclasses, msgspec
+from totora import evolved
+class Pay(msgspec.Struct, tag=True): pass
+@evolved(since=2)
+class PayNoted(msgspec.Struct, tag=True): pass
+@dataclasses.dataclass
+class Receipt: number: int
+class Noted(msgspec.Struct, tag=True, array_like=True): note: str
+class Till:
+    def apply(self, command: {commands}) -> {results}:
+        return Receipt(1) if command == Pay() else Noted("a")
+    def query(self, _: None) -> None:
+        pass
+"""
+
+
+def test_advised_struct_can_be_returned_beside_a_dataclass(tmp_path, monkeypatch):
+    load = loader(tmp_path, monkeypatch)
+    release = load(RECEIPTS.format(commands="Pay", results="Receipt"))
+    with Cluster(3, machine=lambda: release.Till()) as cluster:  # noqa: PLW0108
+        cluster.start().apply(release.Pay())
+        release = load(RECEIPTS.format(commands="Pay | PayNoted", results="Receipt | Noted"))
+        for id in cluster.ids:
+            cluster.restart(id).settle().check()
+        cluster.advance(5)
+        results = [cluster.apply(command) for command in (release.Pay(), release.PayNoted())]
+    # A client decodes them like this.
+    decoded = msgspec.msgpack.decode(
+        msgspec.msgpack.encode(results), type=list[release.Receipt | release.Noted]
+    )
+    assert decoded == results == [release.Receipt(1), release.Noted("a")]

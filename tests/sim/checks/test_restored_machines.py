@@ -83,7 +83,7 @@ def play(machine, count=3, at=1):
 
 
 @pytest.mark.parametrize("at", [1, 3])
-@pytest.mark.parametrize("count", [3, 7, 32])
+@pytest.mark.parametrize("count", [3, 23, 64])
 @pytest.mark.parametrize("machine", [Sorted, Silent])
 def test_command_that_depends_on_a_lost_order_is_reported(machine, count, at):
     with pytest.raises(Divergence, match=REORDERED) as raised:
@@ -138,5 +138,5 @@ def test_long_run_restores_seldom():
     with Cluster(3, machine=Counted) as cluster:
         cluster.start().call(fill)
         cluster.settle()
-        # There is one restore after each of the first 16 commands, and after 32, 64, ... 1,024.
-        assert [restored.count(cluster.machine(id)) for id in cluster.ids] == [0, 0, 16 + 6]
+        # There is one restore after each of the first 32 commands, and after 64, 128, ... 1,024.
+        assert [restored.count(cluster.machine(id)) for id in cluster.ids] == [0, 0, 32 + 5]

@@ -32,6 +32,12 @@ HIDDEN_FIELDS: Final = (
 )
 """The reason for `with_hidden_fields`, as messages give it."""
 
+NEW_STRUCT: Final = (
+    "let only a new command return the new data, in a new struct. Beside a dataclass or a struct without a tag, declare "
+    "that struct with tag=True, array_like=True"
+)
+"""The advice for a release that needs another result. A union can have only one untagged record that is encoded as a map."""
+
 _PRIME: Final = 4_294_967_291
 """The modulus of the checksums of positions. The checksums of two members add up to that of both together."""
 
