@@ -176,7 +176,8 @@ def test_refusal_names_the_absent_learner_whose_start_ends_it(start):
 def test_sqlite_of_a_verified_majority_leads_before_the_next_write(start):
     async def scenario(world):
         *upgraded, last = await start_all(world, start, [OLD] * 3)
-        await add(await world.elected(), VERSION)
+        await (await world.elected()).running.transfer(last.id)
+        await add(last, VERSION)
         for host in upgraded:
             await host.stop()
             await start(host, NEW)
@@ -192,19 +193,26 @@ def test_sqlite_of_a_verified_majority_leads_before_the_next_write(start):
     run(scenario)
 
 
-@pytest.mark.parametrize("pause_s", [0.3, 2.5])
-def test_leadership_settles_under_writes_if_no_sqlite_has_a_majority(start, pause_s):
+def test_oldest_sqlite_keeps_the_leadership_while_unverified_if_none_has_a_majority(start):
+    """If it returned the leadership, it would get it again after each comparison that ends between two writes."""
+
     async def scenario(world):
         oldest, *_ = hosts = await start_all(world, start, (OLD, NEW, NEWEST))
         for host in hosts:
             host._machine_thread.delay_ns = host.machine_delay_ns = 30_000_000, 60_000_000
+        await world.elected()
+        await world.sleep(2)
         await oldest.stop()
         await world.sleep(3)
-        writer = world.task(keep_writing(world, pause_s))
+        writer = world.task(keep_writing(world))
         await world.sleep(3)
         await start(oldest, OLD)
-        await world.sleep(10)
-        await add(await lasting_leader(world), VERSION)
+        await world.until(lambda: oldest.running.status().has_foreign_values, within_s=5)
+        await oldest.running.transfer(oldest.id)
+        term = oldest.raft.current_term
+        assert await lasting_leader(world) is oldest
+        assert oldest.raft.current_term == term
+        await add(oldest, VERSION)
         writer.cancel()
 
     run(scenario)
