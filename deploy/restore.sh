@@ -142,7 +142,7 @@ continue_restore() {
     on "$FIRST" "[ -e $data ] || [ -e $restored ]" || fail "host $FIRST has lost the restored data. $again"
     is_first_serving || return 0
     running=$(on "$FIRST" "readlink /srv/shop")
-    [ "$running" = "$folder" ] ||
+    [ "${running##*/}" = "$release" ] ||
         fail "the restored site runs release ${running##*/}: finish the restore with that release, and then deploy"
 }
 
