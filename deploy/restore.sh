@@ -13,7 +13,6 @@ release=${ARGUMENTS[0]-} file=${ARGUMENTS[1]-}
 [[ -n $file || ! -f $release ]] || fail "name the release before the file, as in ./restore.sh 3 $release"
 check_name "$release"
 folder=/srv/releases/$release data=/var/lib/totora/data
-former=/var/lib/totora/before-restore-$(date +%s)
 UPLOADS=/var/lib/totora/uploaded
 in_release="as-service -C $folder"
 if [ ${#ARGUMENTS[@]} = 2 ]; then
@@ -88,16 +87,12 @@ confirm() {
     [ "$answer" = yes ] || give_up "the answer was not yes"
 }
 
-# stop_host ID: the pause keeps its worker, cron jobs and web server from the new cluster, even after a reboot.
-stop_host() { change "$1" "systemctl stop web; totora-pause; [ ! -e $data ] || mv -T $data $former; sync"; }
-
 # Starts the restored node, migrates while its host is still paused, and then lets the site use it.
-# If that host has rebooted since its stop, its node has created an empty directory.
 start_first() {
     local IDS=$FIRST
     configure "$FIRST"
     change "$FIRST" "systemctl stop web; totora-pause
-        [ ! -e $restored ] || { [ ! -e $data ] || mv -T $data $former-empty; mv -T $restored $data; }
+        [ ! -e $restored ] || mv -T $restored $data
         rm -rf $UPLOADS; ln -sfT $folder /srv/shop; systemctl enable --now web; sync
         $WAIT_UNTIL_LIVE" || fail_with_log "$FIRST"
     wait_while_busy
@@ -126,8 +121,9 @@ begin_restore() {
     [ -z "$file" ] || restore_file --write >/dev/null || give_up "host $FIRST could not restore $file"
     configure $IDS
     : >restoring
-    echo "Stopping all hosts. Each keeps its data in $former."
-    at_once stop_host $IDS
+    for id in $SKIP; do echo restore >"skipped-$id"; done
+    echo "Stopping all hosts. Each keeps its data in /var/lib/totora/before-restore-*."
+    at_once retire_data $IDS
     rm -f migrated
     printf '%s\n' "$source" "$FIRST" >restoring
 }
@@ -153,7 +149,6 @@ describe_failure() {
 [ -z "$SKIP" ] || on_balancers true
 begin_changes
 if is_begun; then continue_restore; else begin_restore; fi
-for id in $SKIP; do echo restore >"skipped-$id"; done
 disable_skipped
 is_first_serving || start_first
 enable_if_skipped "$FIRST"
@@ -170,5 +165,5 @@ rm restoring
 echo "The site serves the restored data with release $release. Restart any other programs that connect to the cluster."
 for id in $SKIP; do
     [ -s balancers ] || echo "Keep host $id out of your balancer."
-    echo "When host $id is back, run: ./replace.sh $id"
+    echo "As soon as you have switched host $id on, and before you switch on another, run: ./replace.sh $id"
 done

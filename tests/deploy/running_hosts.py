@@ -31,13 +31,15 @@ exec setsid --wait sh -c "$(printf '%s\n' "$2" | sed -E 's,(^|[^[:alnum:]_/}])(/
 SYSTEMCTL = """
 cd "$ROOT"
 case $* in
-"is-enabled --quiet web") ;;
+"is-enabled --quiet web") test ! -e disabled ;;
+"disable --quiet web") touch disabled ;;
 "is-active --quiet web") test -e active ;;
 "is-active web" | daemon-reload | "stop totora-worker") ;;
 *" cron") exit 1 ;;
 "kill --kill-whom=main --signal=URG web") kill -URG "$(cat pid)" ;;
 "show --value -p MainPID web") cat pid ;;
 "start web"* | "enable --now web")
+    [ $1 != enable ] || rm -f disabled
     [ ! -e active ] || exit 0
     touch active
     (sh unit || true; rm -f pid active) </dev/null >>journal 2>&1 8<&- &

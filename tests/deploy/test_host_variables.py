@@ -59,6 +59,19 @@ def test_absent_learner_does_not_block_the_replacement_of_a_voter(desk, command)
     assert desk.steps("install.sh", "members add 2") == ["1 install.sh", "2 install.sh", "1 members add 2"]
 
 
+def test_replacement_first_stops_all_nodes_that_have_missed_a_restore(desk):
+    """They could form the former cluster, or get the commands that are meant for the restored one."""
+    desk.run("echo yes | ./restore.sh 1 final.db --skip=2 --skip=3")
+    desk.run("./replace.sh 2")
+    assert desk.steps("before-restore", "members remove") == [
+        "2 before-restore",
+        "3 before-restore",
+        "1 members remove",
+    ]
+    desk.run("./replace.sh 3")
+    assert not desk.steps("before-restore")
+
+
 def test_replacement_names_its_host_if_that_is_unreachable(desk):
     assert "host 2 is unreachable" in desk.run("FAILING='2 *' ./replace.sh 2", code=1)
     assert not desk.steps("install.sh", "members")

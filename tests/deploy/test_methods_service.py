@@ -206,7 +206,7 @@ def test_second_run_continues_a_restore_and_keeps_later_writes(site):
     site.hosts.run("mv node-2.key certs; touch host-3/down")
     assert "--skip=3" in site.restore("tuesday.backup", fails=True)
     assert "./replace.sh 3" in site.restore("tuesday.backup --skip=3")
-    assert "has missed a restore" in site.hosts.run("rm host-3/down; ./switch.sh 2", fails=True)
+    assert "./replace.sh 3" in site.hosts.run("rm host-3/down; ./switch.sh 2", fails=True)
     site.hosts.run("./replace.sh 3")
     assert (sorted(site.titles()), site.roles()) == (sorted([*expected, "Kept"]), ["voter"] * 3)
 
@@ -222,7 +222,8 @@ def test_one_node_recovers_after_the_loss_of_the_majority(site):
     site.on(1, recover)
     site.hosts.run("touch host-{2,3}/down")
     site.restore("--skip=2 --skip=3")
-    site.hosts.run("rm host-{2,3}/down; ./replace.sh 2; ./replace.sh 3")
+    assert "has missed a restore" in site.hosts.run("rm host-{2,3}/down; ./switch.sh 2", fails=True)
+    site.hosts.run("./replace.sh 2; ./replace.sh 3")
     assert (site.titles(), site.roles()) == (expected, ["voter"] * 3)
 
 

@@ -91,9 +91,9 @@ def test_host_gets_an_interpreter_that_it_lacks_before_the_release(desk):
     assert desk.steps(python, release) == [f"1 {release}", f"2 {release}", f"3 {python}", f"3 {release}"]
 
 
-@pytest.mark.parametrize("project", ["", "../shop"])
-def test_existing_release_gets_no_newer_python(desk, project):
-    assert "needs a new name" in desk.run(f"./upload.sh 1 {project} --newer-python", code=1)
+@pytest.mark.parametrize("folder", ["", "../shop"])
+def test_existing_release_gets_no_newer_python(desk, folder):
+    assert "needs a new name" in desk.run(f"./upload.sh 1 {folder} --newer-python", code=1)
 
 
 def test_only_an_upload_takes_the_option_for_a_newer_python(desk):
