@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from tests.machinery import probe
 from tests.versions.backups import take_backup
 from tests.versions.hosts import NEW, NEW_PYTHON, NEW_SQLITE, OLD, PATCHED_SQLITE, Installed
 from tests.versions.kinds import KINDS, InMemory
@@ -158,10 +159,9 @@ def test_leader_of_the_minority_waits_and_hands_over(play, kind, upgraded, leade
 
 @both_kinds
 def test_majority_waits_if_its_leader_has_executed_the_command(play, kind):
-    """Only the leader is told that the versions do not matter, so it behaves like a node of release 0.19.0."""
-
     async def scenario(site):
-        site.world.settings = replace(site.world.settings, mixed_versions=False)
+        # Like a node of release 0.19.0, the leader executes every command.
+        probe.replica(site.hosts[3].running).context.applier.admits = lambda _: True
         for id in 1, 2:
             await restart(site, id, NEW)
         await lead(site, 3)
@@ -169,7 +169,7 @@ def test_majority_waits_if_its_leader_has_executed_the_command(play, kind):
         await site.sleep(2)
         assert waiting(site) == [1, 2]
 
-    play(kind, scenario, mixed_versions=True)
+    play(kind, scenario)
 
 
 @both_kinds
@@ -233,6 +233,7 @@ def test_declaration_ends_the_wait(play):
         assert waiting(site) == [1]
         site.world.settings = replace(site.world.settings, mixed_versions=True)
         await restart(site, 1, NEW)
+        await lead(site, 1)
         await require_full_service(site)
 
     play(MEMORY._replace(machine=Integers), scenario)

@@ -156,6 +156,10 @@ class Environments:
         if not self._has_new_entry:
             return "execute"  # A replay may run in any environment, because its outcome is verified.
         leader_id = self._raft.leader_id
+        if leader_id in self._reports and self._reports[leader_id].mixed_versions:
+            return (
+                "execute"  # The declaration may reach one host at a time, and must not make the others wait.
+            )
         of_leader = self._environment_at(leader_id) or self._own
         others = set(filter(self._is_foreign, map(self._environment_at, self._voters)))
         if leader_id is not None and others == {of_leader}:
