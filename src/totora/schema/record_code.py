@@ -145,8 +145,9 @@ def _is_same(one: Any, other: Any) -> bool:
 def describe_overwritten(kind: type, name: str) -> str:
     return (
         f"{kind.__name__}.{name} would arrive with another value, because each receiver runs the __post_init__ and "
-        "the setters of a record again. If you have changed the record since its creation, create it anew. Otherwise "
-        'move that code to where the record is created, but first see "Records with __post_init__" in the manual'
+        "the setters of a record again. If you have changed the record since its creation, create it anew. "
+        "An attribute that need not arrive can begin with `_`. Otherwise move that code to where the record is created, "
+        'but first see "Records with __post_init__" in the manual'
     )
 
 
