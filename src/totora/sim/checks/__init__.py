@@ -1,6 +1,5 @@
 """Checks that need more than the trace: the memory, disks and state machines of nodes.
 
-- `call_gate`: checks that a node holds its calls exactly while the table of rights says so.
 - `clocks`: compares the time of each command with the simulated UTC, within the bounds of the guide.
 - `data_copy`: what a fault has restored or recovered.
 - `derived_state`: checks that the values which a node derives from its log equal a plain recomputation.

@@ -6,7 +6,7 @@ import pytest
 
 from tests.machinery import probe
 from totora.sim import Cluster
-from totora.sim.checks.call_gate import AGREES
+from totora.sim.gate_check import AGREES
 
 
 class Total:

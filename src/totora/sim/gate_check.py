@@ -4,8 +4,8 @@ Many places change the conditions of a node, and each must then bring its `CallG
 node answers from a state that is in doubt, or lets calls wait for ever.
 """
 
-from ...raft.node.runtime import Runtime
-from ...state.node.applied_machine import AppliedMachine
+from ..raft.node.runtime import Runtime
+from ..state.node.applied_machine import AppliedMachine
 
 AGREES = "the gate for calls agrees with the table of rights"
 
