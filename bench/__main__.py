@@ -17,7 +17,8 @@ from bench.report.recording import new_results, run_case
 from bench.report.results import SPREAD_MAX, Case, Results
 
 RESULTS: Final = ROOT / "bench/results.json"
-MINUTES: Final = 60.0
+MINUTES: Final = 70.0
+"""The time limit of a run. It leaves room for the repetitions of disturbed rounds."""
 
 
 class Plan(NamedTuple):

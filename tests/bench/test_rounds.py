@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from bench.__main__ import CASES
+from bench.__main__ import CASES, MINUTES
 from bench.harness import loads, rounds
 from bench.harness.folders import ROOT
 from bench.harness.loads import Load, Measurement
@@ -60,6 +60,12 @@ def test_busy_host_lengthens_a_benchmark_by_a_quarter(stat_file, capsys):
     lines = printed(capsys)
     assert host.count == 100 + sum(line["repeats"] for line in lines) == 126
     assert [line["is_disturbed"] for line in lines] == [True] * 100
+
+
+def test_run_has_time_for_all_repetitions():
+    """Some benchmarks print their figures only at their end, so they would lose them at their time limit."""
+    usual_s = sum(plan.usual_s for plan in CASES.values())
+    assert usual_s * (1 + rounds.REPEATS_SHARE_MAX) < MINUTES * 60
 
 
 def test_repetition_hides_no_failed_request(stat_file, capsys, monkeypatch, tmp_path):
