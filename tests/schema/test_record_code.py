@@ -1,7 +1,7 @@
 """The sender compares a record with its decoded copy, if decoding runs code of the user."""
 
 from dataclasses import dataclass, field
-from datetime import datetime
+from datetime import datetime, time
 from decimal import Decimal
 from uuid import UUID
 
@@ -22,6 +22,7 @@ from tests.facade.records.kinds import (
 )
 from totora import InvalidRequest
 from totora.raft.wire.entries import EntryCodec
+from totora.schema import record_code
 from totora.schema.lost_parts import result_check
 
 
@@ -170,3 +171,41 @@ class Seat:
 
 def test_converters_and_private_fields_of_attrs_are_no_change():
     assert arriving(Seat, changed(Seat(1), _cache={"a": 1})) == Seat(1)
+
+
+@dataclass(frozen=True)
+class Budget:
+    amount: float
+    costs: list[int]
+    begins: time = field(default_factory=lambda: time(9, 0))
+
+    def __post_init__(self):
+        object.__setattr__(self, "spent", sum(self.costs))
+        self.__dict__["left"] = self.amount
+
+
+def test_integer_for_a_float_and_a_stale_attribute_of_a_frozen_record_are_no_change():
+    budget = Budget(100, [])
+    budget.costs.append(7)
+    assert arriving(Budget, budget).spent == 7
+
+
+def test_time_of_day_as_a_default_is_no_clock():
+    assert arriving(Budget, {"amount": 1, "costs": []}).begins == time(9, 0)
+
+
+@dataclass
+class Flow:
+    steps: list[Booking]
+    settings: dict[str, int]
+
+    def __post_init__(self):
+        for step in self.steps:
+            step.settings = self.settings
+
+
+def test_part_that_many_records_share_is_compared_once(monkeypatch):
+    compared = []
+    monkeypatch.setattr(record_code, "content_of", lambda value, _: compared.append(value))
+    arriving(Flow, Flow([Booking(cents) for cents in range(50)], {"a": 1}))
+    assert compared == [{"a": 1}] * 2

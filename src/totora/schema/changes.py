@@ -21,7 +21,7 @@ from .annotations import has_extra_items, is_msgspec_record
 from .copies import CONSTANT
 from .hook_reader import derived_attributes
 from .models import is_model
-from .record_code import NO_COPY, RecordCode, describe_overwritten, differing_attributes, has_code
+from .record_code import NO_COPY, Compared, RecordCode, describe_overwritten, differing_attributes, has_code
 from .type_info import (
     MAP_TYPES,
     MAPS,
@@ -100,6 +100,10 @@ def flat_classes(hint: Any) -> frozenset[type]:
 def _is_flat(info: mi.Type) -> bool:
     if isinstance(info, RecordInfo) and (class_constants(class_of(info)) or has_code(class_of(info))):
         return False
+    return _has_only_scalars(info)
+
+
+def _has_only_scalars(info: mi.Type) -> bool:
     return not any(isinstance(inner, _NEEDS_SEARCH) for part in children(info) for inner in walk(part))
 
 
@@ -151,6 +155,12 @@ class ChangeSearch:
         """The places that values have reached so far, by the `id` of their type."""
         self._with_code: Final = frozenset(filter(has_code, classes_in(hint)))
         self.runs_code: Final = bool(self._with_code)
+        structs = (each for each in _alternatives(self._root) if isinstance(each, mi.StructType))
+        self._flat_with_code: Final = self._with_code.intersection(
+            class_of(each)
+            for each in structs
+            if _has_only_scalars(each) and not class_of(each).__dictoffset__
+        )
 
     def find(self, root: Any, copy: Any = NO_COPY) -> list[Conversion | Omission]:
         """Return the records and enum members that arrive as another class, and the parts that do not arrive.
@@ -158,12 +168,14 @@ class ChangeSearch:
         The value must be one that can be encoded and decoded.
         copy: its decoded copy, if the caller has one. Otherwise the search decodes the records that it must compare.
         """
+        if type(copy) is type(root) and type(root) in self._flat_with_code and astuple(copy) == astuple(root):
+            return []  # This is the usual struct, whose hook only checks its fields.
         return [*dict.fromkeys(self._changes(root, copy if self.runs_code else NO_COPY))]
 
     def _changes(self, root: Any, root_copy: Any) -> Iterator[Conversion | Omission]:
         waiting: list[tuple[Any, mi.Type, Any]] = [(root, self._root, root_copy)]
         seen: set[tuple[int, int]] = set()  # A field that is not encoded can link a record to its parent.
-        compared: dict[int, object] = {}
+        compared = Compared()
         while waiting:
             value, info, copy = waiting.pop()
             kind = type(value)
@@ -204,7 +216,7 @@ class ChangeSearch:
                     (part, inner, each) for (part, inner), each in pairs if type(part) not in CONSTANT
                 ]
 
-    def _attribute_of_enclosing_hook(self, value: Any, copy: Any, compared: dict[int, object]) -> str | None:
+    def _attribute_of_enclosing_hook(self, value: Any, copy: Any, compared: Compared) -> str | None:
         """Describe an attribute of a record without code that another hook resets, as in `line.state = "open"`."""
         kind = type(value)
         if kind in self._with_code or not 0 < len(fields_of(kind)) < len(getattr(copy, "__dict__", ())):
@@ -216,7 +228,7 @@ class ChangeSearch:
 
 
 def _changed_by_code(
-    target: _Target, code: RecordCode, value: Any, form: Any, copy: Any, compared: dict[int, object]
+    target: _Target, code: RecordCode, value: Any, form: Any, copy: Any, compared: Compared
 ) -> Iterator[Omission]:
     """Yield what the hooks, setters and default factories of one record would overwrite or invent."""
     sent = target.fields(form)

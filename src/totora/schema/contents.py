@@ -3,6 +3,7 @@
 from collections import deque
 from collections.abc import Hashable, Iterable
 from enum import Enum
+from math import isnan
 from typing import Any, Final, cast
 
 from .type_info import MAPS, field_values_of
@@ -14,7 +15,7 @@ It is limited, because such an attribute may be a graph with very many paths.
 """
 
 _SCALARS: Final = (str, bytes, int, type(None))
-_MODULES_OF_SCALARS: Final = ("datetime", "decimal", "uuid")
+_MODULES_OF_SCALARS: Final = ("datetime", "decimal", "uuid", "pathlib", "ipaddress")
 """The modules whose classes count as scalars.
 
 They are given by name, because state machines must import no clock and no randomness.
@@ -35,6 +36,8 @@ def content_of(value: Any, skipped: set[int], levels: int = ATTRIBUTE_LEVELS_MAX
         return kind, value.name
     if issubclass(kind, _SCALARS):
         return cast(Hashable, value)
+    if issubclass(kind, float) and not isnan(value):
+        return cast(Hashable, value)  # Decoding makes 6.0 of 6, and they must stay equal.
     if issubclass(kind, float | bytearray) or kind.__module__ in _MODULES_OF_SCALARS:
         # The text is compared, because NaN would not equal itself.
         return repr(value)

@@ -2,7 +2,8 @@
 
 from collections.abc import Iterator
 from dis import Instruction, get_instructions
-from inspect import isfunction, unwrap
+from inspect import isbuiltin, isfunction, ismodule, unwrap
+from itertools import pairwise
 from types import FunctionType
 from typing import Any, Final
 
@@ -31,22 +32,32 @@ def derived_attributes(kind: Any) -> frozenset[str]:
 
 
 def _derived_in(function: FunctionType) -> Iterator[str]:
-    """Yield the attributes that a function assigns or fills from its variables."""
+    """Yield the attributes that a function assigns or fills with data that comes from its record."""
     steps = list(get_instructions(function))
-    own_name = next(iter(function.__code__.co_varnames), None)
+    own_name = next(iter(function.__code__.co_varnames), "")
+    from_record = {own_name}  # Other variables join once they get a value from one of these.
     for at, step in enumerate(steps):
+        statement = _statement_at(steps, at)
+        read, assigned = _variables(statement)
+        sources = [each for each in read if each in from_record]
+        from_record.update(assigned if sources else ())
         if step.opname == "STORE_ATTR":
             # Each target of the assignment loads its record, so only a further variable is a source of data.
-            statement = _statement_at(steps, at)
             targets = sum(each.opname == "STORE_ATTR" for each in statement)
-            if len(_variables_read(statement)) > targets and not _only_copies(steps, at, own_name):
+            if len(sources) > targets and not _only_copies(steps, at, own_name):
                 yield step.argval
-        # A loop fills a collection, as in `self.positions[price] = at`.
-        elif step.opname == "LOAD_ATTR" and set(_variables_read(_statement_at(steps, at))) - {own_name}:
-            yield step.argval
+        elif step.argval in ("__setattr__", "setattr"):
+            # A frozen record writes `object.__setattr__(self, "total", sum(self.prices))`.
+            names = [each.argval for each in statement if each.opname == "LOAD_CONST"][:1]
+            yield from names if len(sources) > 1 else ()
+        elif step.opname == "LOAD_ATTR":
+            # A loop fills a collection, as in `self.positions[price] = at` or `self.names.add(name)`.
+            has_item = any(each.opname == "STORE_SUBSCR" for each in statement)
+            if set(sources) - {own_name} and (has_item or steps[at + 1].opname == "LOAD_ATTR"):
+                yield step.argval
 
 
-def _only_copies(steps: list[Instruction], at: int, own_name: str | None) -> bool:
+def _only_copies(steps: list[Instruction], at: int, own_name: str) -> bool:
     """Whether an assignment only copies a field, as `self.left = self.quantity` does.
 
     Such an attribute would be needless if it followed that field, so this is only its first value.
@@ -68,8 +79,8 @@ def _statement_at(steps: list[Instruction], at: int) -> list[Instruction]:
     return steps[start:end]
 
 
-def _variables_read(statement: list[Instruction]) -> list[str]:
-    """Return each read of a variable that the statement has not set itself, as a comprehension does."""
+def _variables(statement: list[Instruction]) -> tuple[list[str], set[str]]:
+    """Return each read of a variable that the statement has not assigned before, and the variables that it assigns."""
     read, own = list[str](), set[str]()
     for step in statement:
         if step.opname.endswith(("FAST", "BORROW", "CHECK", "DEREF")):
@@ -81,7 +92,16 @@ def _variables_read(statement: list[Instruction]) -> list[str]:
                     own.add(variable)
                 elif variable not in own:
                     read.append(variable)
-    return read
+    return read, own
+
+
+def is_constructor(member: object) -> bool:
+    """Whether this is a class method that calls its class, as `return cls(*row)` does."""
+    if not isinstance(member, classmethod) or not isfunction(function := member.__func__):
+        return False
+    own_name = function.__code__.co_varnames[:1]
+    pairs = pairwise(get_instructions(function))
+    return any(load.argval in own_name and after.opname == "PUSH_NULL" for load, after in pairs)
 
 
 def names_clock_or_random(factory: Any) -> bool:
@@ -91,10 +111,13 @@ def names_clock_or_random(factory: Any) -> bool:
     """
     functions = [factory]
     for function in functions:
-        names = function.__code__.co_names if isfunction(function) else (getattr(function, "__name__", ""),)
-        if not (_CLOCKS | _RANDOM).isdisjoint(names):
+        if not isfunction(function):
+            return getattr(function, "__name__", "") in _CLOCKS | _RANDOM and not isinstance(function, type)
+        named = {name: function.__globals__.get(name) for name in function.__code__.co_names}
+        # With the package `datetime`, `time(9, 0)` is a constant. The clock is `time.time`.
+        if "datetime" in named or not (ismodule(named.get("time")) or isbuiltin(named.get("time"))):
+            named.pop("time", None)
+        if not (_CLOCKS | _RANDOM).isdisjoint(named):
             return True
-        if isfunction(function):
-            named = filter(isfunction, map(function.__globals__.get, names))
-            functions += [each for each in named if each not in functions]
+        functions += [each for each in named.values() if isfunction(each) and each not in functions]
     return False

@@ -36,6 +36,24 @@ def has_code(kind: Any) -> bool:
     return has_setter or has_validator or any(hasattr(kind, name) for name in HOOKS)
 
 
+class Compared:
+    """What one search has compared so far, so that a part which many records share is compared only once.
+
+    copies: the decoded records, by their IDs.
+    """
+
+    def __init__(self) -> None:
+        self.copies: Final[dict[int, object]] = {}
+        # The objects are kept with each verdict, so that no other object gets their IDs.
+        self._verdicts: Final[dict[tuple[int, int], tuple[bool, object, object]]] = {}
+
+    def differ(self, sent: object, arrived: object) -> bool:
+        """Whether two values of an attribute have different contents."""
+        if (key := (id(sent), id(arrived))) not in self._verdicts:
+            self._verdicts[key] = content_of(sent, set()) != content_of(arrived, set()), sent, arrived
+        return self._verdicts[key][0]
+
+
 class RecordCode:
     """Finds what decoding changes or invents in the records of one type.
 
@@ -68,14 +86,11 @@ class RecordCode:
     def _decode(self) -> Callable[[bytes], Any]:
         return decoder_of(self._hint)
 
-    def overwritten(
-        self, value: Any, sent: Mapping[str, Any], copy: Any, compared: dict[int, object]
-    ) -> str | None:
+    def overwritten(self, value: Any, sent: Mapping[str, Any], copy: Any, compared: Compared) -> str | None:
         """Describe a field or an attribute that is different in the decoded copy of a record, or return None.
 
         value: the record, or the plain data that stands in its place.
         sent: the fields that the value has.
-        compared: see `differing_attributes`.
         """
         is_record = isinstance(value, self._kind)
         arrived = field_values_of(copy)
@@ -87,7 +102,7 @@ class RecordCode:
         if not is_record:
             return None
         for name in differing_attributes(value, copy, compared):
-            if not _may_be_stale(self._kind, name) or name in self._varying(value):
+            if not _may_be_stale(copy, name) or name in self._varying(value):
                 return describe_overwritten(self._kind, name)
         return None
 
@@ -114,7 +129,7 @@ class RecordCode:
             return
         ones, others = field_values_of(one), field_values_of(other)
         yield from (name for name in ones if name in self._encoded and not _is_same(ones[name], others[name]))
-        yield from differing_attributes(one, other, {})
+        yield from differing_attributes(one, other, Compared())
 
     def _is_same_field(self, name: str, sent: Any, arrived: Any) -> bool:
         """Whether a field differs at most by what decoding itself does, which makes a `Decimal` of 0.1, for example."""
@@ -151,25 +166,23 @@ def describe_overwritten(kind: type, name: str) -> str:
     )
 
 
-def differing_attributes(record: Any, copy: Any, compared: dict[int, object]) -> list[str]:
+def differing_attributes(record: Any, copy: Any, compared: Compared) -> list[str]:
     """Return the visible attributes besides the fields that decoding has set, and that differ in the sender's record.
 
     An attribute that decoding does not set is no silent loss, because the receiver gets an AttributeError. One that
     refers to an enclosing record, as `line.parent` does, is left out because that record has been compared.
-
-    compared: the copies that were compared before, by their IDs. This copy is added.
     """
     kind, own, arrived = type(copy), getattr(record, "__dict__", {}), getattr(copy, "__dict__", {})
-    compared[id(copy)] = copy
+    compared.copies[id(copy)] = copy
     return [
         name
         for name in arrived
         if name in own
         and own[name] is not arrived[name]
         and name not in fields_of(kind)
-        and id(arrived[name]) not in compared
+        and id(arrived[name]) not in compared.copies
         and (not is_exempt_attribute(kind, name) or _property_for(kind, name) is not None)
-        and content_of(own[name], set()) != content_of(arrived[name], set())
+        and compared.differ(own[name], arrived[name])
     ]
 
 
@@ -179,13 +192,16 @@ def _property_for(kind: type, name: str) -> property | None:
     return member if isinstance(member, property) else None
 
 
-def _may_be_stale(kind: type, name: str) -> bool:
+def _may_be_stale(copy: object, name: str) -> bool:
     """Whether an attribute follows from the fields, so that the receiver is right to compute it again.
 
-    That also holds behind a property without a setter, where a hook usually prepares a cache.
+    That also holds for a cache, which begins as None or as an empty dictionary behind a property without a setter.
     """
-    shown_by = _property_for(kind, name)
-    return name in derived_attributes(kind) or (shown_by is not None and shown_by.fset is None)
+    shown_by, first = _property_for(type(copy), name), vars(copy)[name]
+    is_empty = first is None or (type(first) is dict and not first)
+    return name in derived_attributes(type(copy)) or (
+        is_empty and shown_by is not None and shown_by.fset is None
+    )
 
 
 def is_exempt_attribute(kind: type, name: object) -> bool:

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from functools import cached_property
+from pathlib import Path
 from typing import Any, ClassVar, NamedTuple
 
 import msgspec
@@ -221,7 +222,34 @@ class Event:
         return self._id
 
 
+@dataclass
+class Parcel:
+    """Passes only constants through its variables and its helper."""
+
+    weights: list[int]
+
+    def __post_init__(self):
+        first = "new"
+        self.status, self.events, self.limit, self.folder = first, [], 0, Path("/out")
+        self._place = "depot"
+        self.log("created")
+        for weight in self.weights:
+            assert weight > self.limit
+
+    def log(self, text):
+        self.events.append(text)
+
+    @property
+    def place(self):
+        return self._place
+
+
 CHANGED = {
+    "an attribute from a variable": (Parcel, lambda: changed(Parcel([1]), status="paid")),
+    "a list that a helper fills": (Parcel, lambda: changed(Parcel([1]), events=["created", "paid"])),
+    "an attribute that a loop reads": (Parcel, lambda: changed(Parcel([1]), limit=-1)),
+    "a path": (Parcel, lambda: changed(Parcel([1]), folder=Path("/data"))),
+    "private state behind a property": (Parcel, lambda: changed(Parcel([1]), _place="van")),
     "an attribute that begins as a field": (Review, lambda: changed(Review(9), left=7)),
     "an attribute with two constants": (Review, lambda: changed(Review(1), status="paid")),
     "an attribute from a comprehension": (Review, lambda: changed(Review(1), seats={1: "bob"})),
@@ -413,6 +441,10 @@ class Booking:
     def from_row(cls, row):
         return cls(row[0])
 
+    @classmethod
+    def kind(cls):
+        return "booking"
+
 
 @dataclass
 class Refund(Booking):
@@ -429,7 +461,7 @@ class Debit(Booking):
 
 
 class Cancelled(Booking):
-    is_cancelled = True
+    is_cancelled: ClassVar[bool] = True
 
 
 @dataclass
@@ -449,7 +481,17 @@ class Denial(Answer):
     pass
 
 
+@dataclass
+class Fee(Booking):
+    reason: str = ""
+
+    @classmethod
+    def kind(cls):
+        return "fee"
+
+
 LOST_SUBCLASSES = {
+    "a class method": (Booking, lambda: Fee(9)),
     "a method": (list[Booking], lambda: [Booking(9), Refund(9)]),
     "a class variable": (Booking, lambda: Debit(9)),
     "a mark": (dict[str, Booking], lambda: {"a": Cancelled(9)}),

@@ -181,7 +181,7 @@ class JobCluster:
             call = lead.apply(number, timeout_s=timeout_s)
         asyncio.ensure_future(call).add_done_callback(partial(self._note_outcome, self.writes[number]))
 
-    def _note_outcome(self, write: Write, call: asyncio.Future[object]) -> None:
+    def _note_outcome(self, write: Write, call: asyncio.Future[Any]) -> None:
         error = call.exception()
         write.outcome = "done" if error is None else type(error).__name__
         write.is_refused = isinstance(error, LeaseLost | NotAppended)

@@ -224,7 +224,7 @@ class _LeaderCall[**P, R](Wrapper[P, Awaitable[R]]):
         metadata: OwnerData = _unguarded(owner, "__totora__")
         require_arguments(f"{metadata.name}.{method.name}", method.function, owner, *args, **kwargs)
         command = metadata.binding.kinds[method.name](*args, **kwargs)
-        options: Mapping[str, Any] = self._options
+        options = dict[str, Any](self._options)  # A command never has the option `read`.
         return self._lead.apply(for_node(caller, command), **options)
 
     def using(
