@@ -32,15 +32,16 @@ hosts_with_prepared() {
 choose_first() {
     local id installed=
     for id in $IDS; do
-        if has_release "$id" "$release" && ! is_learner "$id"; then installed+=" $id"; fi
+        if has_release "$id" "$release"; then installed+=" $id"; fi
     done
-    [ -n "$installed" ] || fail "no voter has release $release: run ./upload.sh $release, if necessary with your project's folder"
     if [ -n "$file" ]; then
-        FIRST=$(IDS=$installed first_host)
+        FIRST=$(IDS=$(voters_among $installed) first_host)
+        [ -n "$FIRST" ] ||
+            fail "no voter has release $release: run ./upload.sh $release, if necessary with your project's folder"
     else
         FIRST=$(hosts_with_prepared)
         [[ $FIRST =~ ^[0-9]+$ ]] || fail "name a backup file, or prepare $restored on exactly one host"
-        [[ "$installed " = *" $FIRST "* ]] || fail "host $FIRST must be a voter, and needs release $release: run ./upload.sh $release"
+        [[ "$installed " = *" $FIRST "* ]] || fail "host $FIRST lacks release $release: run ./upload.sh $release"
     fi
 }
 
@@ -55,7 +56,7 @@ check_backup() {
     local report
     echo "Checking $file on host $FIRST."
     on_as "$FIRST" upload "rm -rf $UPLOADS; $in_release mkdir -m 700 $UPLOADS $uploaded
-        $in_release tee $uploaded/backup >/dev/null" <"$file"
+        $in_release tee $uploaded/backup >/dev/null" <"$file" || give_up "host $FIRST could not store $file"
     # totora also restores SQLite files, but those have no such time.
     report=$(restore_file --dry-run) && [[ $report =~ \"made_at\":\ ?([0-9]+) ]] ||
         give_up "$file is no backup that release $release can restore"
@@ -157,6 +158,8 @@ for id in $IDS; do
     echo "Adding host $id."
     ./replace.sh "$id" $(for each in $SKIP; do echo "--skip=$each"; done)
 done
+# A recovery may begin with the data of a learner, which has been a voter since.
+if is_learner "$FIRST"; then change "$FIRST" "as-service totora members demote $FIRST --if-needed"; fi
 wait_until_ready $IDS
 check_from_balancers "$FIRST"
 # The balancer needs two checks before it uses a host.

@@ -1,5 +1,9 @@
 # How ./deploy.sh and ./switch.sh restart the hosts with the release in the variable release.
 
+# While the file paused is not empty, a script has stopped the node, and has not started it again.
+STOP_NODE='echo stopped >/etc/totora/paused; systemctl stop web'
+START_NODE='[ ! -s /etc/totora/paused ] || : >/etc/totora/paused; systemctl start web'
+
 # Reads the arguments that both scripts take, and sets release.
 read_switch_arguments() {
     OPTIONS='--skip=ID --web-only --pause'
@@ -39,6 +43,10 @@ begin_switch() {
             fail "host $id was never started: run ./start.sh, or ./replace.sh $id"
     done
     find_pause
+    # An earlier run may have failed between the stop and the start of all nodes. The checks and the backup need them.
+    for id in $PAUSED; do
+        if on "$id" "test -s /etc/totora/paused"; then change "$id" "$START_NODE; $WAIT_UNTIL_LIVE || true"; fi
+    done
 }
 
 # -- a paused site ---------------------------------------------------------------------------------
@@ -71,12 +79,12 @@ prepare_for_other_versions() {
 }
 
 link_release() { change "$1" "$link; sync"; }
-stop_node() { change "$1" "systemctl stop web; $link; sync"; }
+stop_node() { change "$1" "$STOP_NODE; $link; sync"; }
 
 # resume_host ID: ends the pause of that host if its node starts. It waits a while for the host, which saves the calls
 # of ssh with which wait_until_ready would poll. The balancer then needs two checks before it uses the host again.
 resume_host() {
-    change "$1" "systemctl start web
+    change "$1" "$START_NODE
         $WAIT_UNTIL_LIVE || { journalctl -u web -n 30; exit 1; }
         totora-resume
         as-service totora health 127.0.0.1:8080 --wait 30 >/dev/null 2>&1 || exit 0

@@ -56,6 +56,11 @@ def test_script_is_refused_while_a_command_runs_on_any_host(desk, script, code, 
     assert not CHANGING.search((desk.folder / "commands").read_text())
 
 
+def test_failed_upload_of_a_backup_is_removed(desk):
+    assert "could not store" in desk.run("FAILING='1 * tee *' ./restore.sh 1 final.db", code=1)
+    assert len(desk.steps("rm -rf /var/lib/totora/uploaded/")) == 1
+
+
 def test_unreachable_host_causes_no_refusal(desk):
     desk.run("touch balancers; FAILING='1 *' ./switch.sh 1 --skip=1")
 

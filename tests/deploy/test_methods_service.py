@@ -227,11 +227,15 @@ def test_one_node_recovers_after_the_loss_of_the_majority(site):
     assert (site.titles(), site.roles()) == (expected, ["voter"] * 3)
 
 
-def test_recovery_finalizes_the_release(site):
+def test_recovery_from_a_learner_finalizes_the_release(site):
+    site.hosts.desk.write("environment-2", "LEARNER=yes")
+    site.hosts.totora("members demote 2 --timeout 60")
     expected = site.settled_titles()
     site.on(2, block(ON_HOSTS, "sh", "stop web\ntotora recover") + block(ON_HOSTS, "sh", "cp -a"))
     site.restore(variables=inline(BACKUP_REFERENCE, "finalize"))
-    assert site.titles() == expected
+    assert (site.titles(), site.roles()) == (expected, ["voter", "learner", "voter"])
+    site.hosts.run("rm environment-2")
+    site.hosts.totora("members promote 2 --timeout 60")
 
 
 def test_database_is_restored_without_its_log(site):
