@@ -55,11 +55,12 @@ restore_file() {
 check_backup() {
     local report
     echo "Checking $file on host $FIRST."
+    has_unused_upload=1
     on_as "$FIRST" upload "rm -rf $UPLOADS; $in_release mkdir -m 700 $UPLOADS $uploaded
         $in_release tee $uploaded/backup >/dev/null" <"$file" || give_up "host $FIRST could not store $file"
+    report=$(restore_file --dry-run) || give_up "the check of $file has failed with the error above"
     # totora also restores SQLite files, but those have no such time.
-    report=$(restore_file --dry-run) && [[ $report =~ \"made_at\":\ ?([0-9]+) ]] ||
-        give_up "$file is no backup that release $release can restore"
+    [[ $report =~ \"made_at\":\ ?([0-9]+) ]] || give_up "$file is no backup of totora"
     # The new cluster derives the numbers of its log entries from that clock.
     on "$FIRST" "date -u '+The clock of host $FIRST must be right, and shows %F %T UTC.'
         date -u -d @${BASH_REMATCH[1]} '+The backup was taken at %F %T UTC. ALL LATER WRITES WILL BE LOST.'"
@@ -72,13 +73,11 @@ check_prepared() {
         [[ $report =~ \"node\":\ ?$FIRST, && $report =~ \"others\":\ ?\[\] ]] ||
         fail "$restored on host $FIRST must be the result of 'totora recover --write' or 'totora restore --write'" \
             "for node $FIRST, and belong to the user totora"
-    echo "The site will get the data of $restored on host $FIRST. ALL WRITES THAT THIS DIRECTORY LACKS WILL BE LOST."
+    on "$FIRST" "date -u -r $restored '+The site will get $restored of host $FIRST, which was last changed at %F %T UTC.'"
+    echo "ALL WRITES THAT THIS DIRECTORY LACKS WILL BE LOST."
 }
 
-give_up() {
-    [ -z "$file" ] || on "$FIRST" "rm -rf $uploaded"
-    fail "$1, so nothing was changed"
-}
+give_up() { fail "$1, so nothing was changed"; }
 
 confirm() {
     local answer
@@ -122,6 +121,7 @@ begin_restore() {
     [ -z "$file" ] || restore_file --write >/dev/null || give_up "host $FIRST could not restore $file"
     configure $IDS
     : >restoring
+    has_unused_upload=
     for id in $SKIP; do echo restore >"skipped-$id"; done
     echo "Stopping all hosts. Each keeps its data in /var/lib/totora/before-restore-*."
     at_once retire_data $IDS
@@ -144,6 +144,8 @@ continue_restore() {
 }
 
 describe_failure() {
+    # The backup could fill the disk of a node that keeps running.
+    [ -z "${has_unused_upload-}" ] || on "$FIRST" "rm -rf $uploaded" || true
     [ ! -e restoring ] || echo "The restore is unfinished. Remove the cause, and run this script again to continue it."
 }
 

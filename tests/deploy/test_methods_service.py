@@ -183,7 +183,7 @@ def test_restore_changes_nothing_without_a_sound_backup_and_a_confirmation(site)
     before = nodes()
     site.hosts.run("head -c -1 before-migration.backup >damaged.backup")
     for arguments, words in (
-        ("damaged.backup", "is no backup"),
+        ("damaged.backup", "nothing was changed"),
         ("final.db", "is no backup"),
         ("", "name a backup file"),
     ):

@@ -29,6 +29,8 @@ class Item(Model):
     name = TextField(null=True, db_column="Name")
     tags = ManyToManyField(Tag)
     phone = TextField(null=True, blank=True)
+    rank = IntegerField(null=True, default=None)
+    seen = DateTimeField(null=True, auto_now=True)
     points = IntegerField(db_default=0)
     total = IntegerField(default=0)
     double = GeneratedField(expression=F("id") * 2, output_field=IntegerField(), db_persist=True)
@@ -59,6 +61,7 @@ CreateModel("Gone", [("id", AutoField(primary_key=True))]),
 CreateModel("Item", [("id", AutoField(primary_key=True)), ("name", TextField(null=True, db_column="Name")),
     ("unused", TextField(null=True)), ("tags", ManyToManyField("shop.Tag")),
     ("phone", TextField(null=True, blank=True)), ("points", IntegerField(db_default=0)), ("total", IntegerField(default=0)),
+    ("rank", IntegerField(null=True, default=None)), ("seen", DateTimeField(null=True, auto_now=True)),
     ("double", GeneratedField(expression=F("id") * 2, output_field=IntegerField(), db_persist=True))]),
 CreateModel("Exercise", [("id", AutoField(primary_key=True))], {"db_table": "Übungen"}),
 RunSQL("CREATE VIRTUAL TABLE words USING fts5(word)"),
@@ -85,6 +88,11 @@ CASES = {
         ['AlterField("Item", "phone", TextField(default=""))'],
         "shop_item.phone is NOT NULL",
     ),
+    "default of None": (
+        ['AlterField("Item", "rank", IntegerField(default=0))'],
+        "shop_item.rank is NOT NULL",
+    ),
+    "filled by Django": (['AlterField("Item", "seen", DateTimeField(auto_now=True))'], None),
     "default removed": (
         ['AlterField("Item", "points", IntegerField(default=0))'],
         "shop_item.points is NOT NULL",
