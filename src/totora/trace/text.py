@@ -24,6 +24,7 @@ _EVENTS: Final = {
     "tick": "its timer expires",
     "proposed": "gets new entries",
     "age_requested": "is asked to advance the time of the log",
+    "originals_changed": "learns which members keep the acknowledged values",
     "upgrade_begun": "begins to try the migrations",
     "upgrade_ended": "has tried the migrations",
     "migration_proposed": "gets the effects of the migrations",
