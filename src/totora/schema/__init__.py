@@ -17,6 +17,7 @@ It has these modules:
 - `additions`: what one release may add to another without a mark, where commands run once.
 - `analyses`: keeps the result of analysing a type, because the start of a node asks about each type many times.
 - `annotations`: reads annotations without msgspec, for what `msgspec.inspect` does not report or does not survive.
+- `bytecode`: reads the instructions of functions.
 - `catalog`: the schemas of everything that a program stores.
 - `changes`: finds what differs between a value and the copy that its receiver decodes.
 - `compatibility`: decides whether stored values keep their meaning with a new schema.

@@ -1,13 +1,14 @@
 """Reads from the code of a record's hooks and default factories what their results alone cannot tell."""
 
 from collections.abc import Iterator
-from dis import Instruction, get_instructions
+from dis import Instruction
 from inspect import isbuiltin, isfunction, ismodule, unwrap
 from itertools import pairwise
 from types import FunctionType
 from typing import Any, Final
 
 from .analyses import once_per_type
+from .bytecode import instructions
 from .type_info import HOOKS
 
 _CLOCKS: Final = frozenset(("today", "now", "utcnow", "time", "time_ns"))
@@ -33,7 +34,7 @@ def derived_attributes(kind: Any) -> frozenset[str]:
 
 def _derived_in(function: FunctionType) -> Iterator[str]:
     """Yield the attributes that a function assigns or fills with data that comes from its record."""
-    steps = list(get_instructions(function))
+    steps = list(instructions(function))
     own_name = next(iter(function.__code__.co_varnames), "")
     from_record = {own_name}  # Other variables join once they get a value from one of these.
     for at, step in enumerate(steps):
@@ -100,7 +101,7 @@ def is_constructor(member: object) -> bool:
     if not isinstance(member, classmethod) or not isfunction(function := member.__func__):
         return False
     own_name = function.__code__.co_varnames[:1]
-    pairs = pairwise(get_instructions(function))
+    pairs = pairwise(instructions(function))
     return any(load.argval in own_name and after.opname == "PUSH_NULL" for load, after in pairs)
 
 

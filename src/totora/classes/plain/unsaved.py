@@ -26,7 +26,7 @@ from zlib import crc32
 import msgspec
 
 from ...errors import SnapshotFailed
-from ...raft.api.bytecode import instructions
+from ...schema.bytecode import instructions
 from ...state.methods.call import Call
 from ...state.methods.method import Method, is_cached_call, methods_of
 from ..declaring.metadata import saved_of

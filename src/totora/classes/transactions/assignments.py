@@ -5,8 +5,8 @@ from inspect import getattr_static
 from types import CodeType, FunctionType
 from typing import Final
 
-from ...raft.api.bytecode import instructions
 from ...raft.api.lines import Line
+from ...schema.bytecode import instructions
 
 FUNCTIONS_MAX: Final = 200
 """The maximum number of functions that the search examines. It follows the names in each, the nearest first."""

@@ -3,7 +3,6 @@
 - `appends`: encodes the entries of a request within the limits of their size.
 - `backend`: what carries out the requests of `Node` and `Client`: the runtime of a node, or the connection of a client.
 - `body`: the body of an `async with` block that is cancelled when its lock or leadership is lost, or its node stops.
-- `bytecode`: reads the instructions of functions.
 - `callers`: the callers whose entries or commands share a group, each with its own outcome.
 - `commits`: futures that wait until more is committed, on a node or in a client process.
 - `discarded_calls`: recognizes a call that would do nothing, because its result is discarded.

@@ -7,7 +7,7 @@ from types import FrameType, MethodType
 from typing import Any, Final, cast
 
 from ...errors import ConfigurationError
-from .bytecode import discarded_calls
+from ...schema.bytecode import discarded_calls
 
 
 def discards_call(frame: FrameType, name: str) -> bool:

@@ -8,7 +8,6 @@ because a tool changed them or the file has changed since.
 """
 
 import ast
-import dis
 import linecache
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -18,6 +17,7 @@ from pathlib import Path
 from types import CodeType, FunctionType, MappingProxyType, ModuleType
 from typing import Any, Final
 
+from ...schema.bytecode import instructions
 from ...state.determinism.callers import EXEMPT
 from ...state.fingerprint.references import each_once, module_of, names_in, variables_of
 from .guard import guarded
@@ -68,7 +68,7 @@ def lines_with_hash() -> list[str]:
     while waiting:
         code = waiting.pop()
         waiting += [each for each in code.co_consts if isinstance(each, CodeType)]
-        for each in dis.get_instructions(code) if "hash" in code.co_names else ():
+        for each in instructions(code) if "hash" in code.co_names else ():
             if each.opname == "LOAD_GLOBAL" and each.argval == "hash":
                 found.add(f"{code.co_filename}:{each.line_number}")
     return sorted(found)

@@ -7,7 +7,7 @@ from inspect import getattr_static
 from types import CodeType, FunctionType, MemberDescriptorType
 from typing import Any, Final
 
-from ...raft.api.bytecode import instructions
+from ...schema.bytecode import instructions
 
 _WRAPPED: Final = ("function", "__func__", "__wrapped__", "fget", "fset", "func")
 """The attributes in which decorators keep their functions."""

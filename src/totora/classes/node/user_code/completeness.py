@@ -25,7 +25,7 @@ from uuid import UUID
 
 from msgspec import Struct
 
-from ....raft.api.bytecode import instructions
+from ....schema.bytecode import instructions
 from ....schema.models import is_model
 from ....schema.type_info import fields_of
 from ....state.fingerprint.program import Walk, is_library, is_reserved

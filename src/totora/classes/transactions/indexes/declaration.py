@@ -6,7 +6,7 @@ from types import FunctionType
 from typing import Any, Final
 
 from ....errors import ConfigurationError
-from ....raft.api.bytecode import only_reads_attributes
+from ....schema.bytecode import only_reads_attributes
 
 
 class _Field:
