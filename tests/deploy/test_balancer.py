@@ -17,7 +17,7 @@ def probe(desk, commands):
 
 
 def restarted(desk):
-    return "".join(re.findall(r"(\d) set -e; restart-", (desk.folder / "commands").read_text()))
+    return "".join(re.findall(r"(\d) \[step\] restart-", (desk.folder / "commands").read_text()))
 
 
 @pytest.mark.parametrize(
