@@ -8,6 +8,7 @@ from bench.harness import rounds
 from bench.harness.folders import ROOT
 from bench.systems import libraries
 
+SYSTEMS = ["totora", "etcd's raft", "hashicorp/raft"]
 KEYS = 100
 
 

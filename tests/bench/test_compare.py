@@ -15,10 +15,8 @@ from bench.report.summary import BUSY
 from bench.report.tables import BLOCKS
 from support.ports import free_addresses
 from support.waiting import run
-from tests.bench.conftest import KEYS
+from tests.bench.conftest import KEYS, SYSTEMS
 from totora import Node
-
-SYSTEMS = ["totora", "etcd's raft", "hashicorp/raft"]
 
 
 def block_of(name, lines):

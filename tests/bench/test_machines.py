@@ -13,7 +13,7 @@ from bench.report.results import Case, Results
 from bench.report.tables import BLOCKS
 from support.ports import free_addresses
 from support.waiting import run
-from tests.bench.test_compare import SYSTEMS
+from tests.bench.conftest import SYSTEMS
 from tests.machinery import probe
 from totora import Node, Settings
 

@@ -15,6 +15,7 @@ from tests.facade.entrances.entrances import CLUSTERS
 from tests.facade.entrances.states import STATES
 from tests.facade.entrances.values import NEW_ROWS, REFUSED, VALUES, Case, change, nested
 from totora import ConfigurationError, InvalidRequest, Node
+from totora.schema.lost_parts import result_check
 
 pytestmark = pytest.mark.slow
 
@@ -46,6 +47,26 @@ def with_exceptions(case, state, entrance, method):
     if case.plain is not None:  # In place of `Any`, only a record is reported.
         return Case(case.value, case.plain)
     return case
+
+
+def ends_simulation(hint, case, state, entrance, method):
+    """Whether a machine would return this value from a query, although a client would get it changed.
+
+    A node does not refuse its own query, so the simulator reports the result, as `tests/facade/records` checks. The real
+    clusters show that the node returns the value itself.
+    """
+    if (
+        state == "methods"
+        or method != "query"
+        or not entrance.is_local
+        or (check := result_check(hint)) is None
+    ):
+        return False
+    try:
+        check(case.value)
+    except ValueError:
+        return True
+    return False
 
 
 def arrived_and_returned(entrance, method, value):
@@ -84,6 +105,7 @@ def test_value_is_kept_refused_or_reported(cluster, transport, state, annotation
             f"{entrance.name}, {method}({case.value!r:.60}): {fault:.200}"
             for entrance in CLUSTERS[cluster](stack, entry_type, machine, transport, tmp_path)
             for method, case in product(entrance.methods or methods, cases)
+            if cluster != "simulated" or not ends_simulation(hint, case, state, entrance, method)
             if (fault := fault_of(entrance, method, with_exceptions(case, state, entrance, method)))
         ]
     assert not faults, "\n".join(faults)
