@@ -15,6 +15,7 @@ FILE_NAMES = {"totora.service"}
 
 def shown_in(text):
     """Return the dotted names in this text, and `module:name` for each name that it imports from a module."""
+    text = re.sub(r'<span id="[^"]*">', "", text)  # An anchor only keeps old links working.
     paths = set(DOTTED.findall(text)) - FILE_NAMES
     for module, listed in FROM_IMPORT.findall(text):
         names = re.sub(r"#.*|\bas \w+", "", listed)
