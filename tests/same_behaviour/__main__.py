@@ -21,16 +21,21 @@ TRUST = (
     "tests/state/stored/test_restores.py",
     "tests/state/simulated/test_divergence.py",
     "tests/state/simulated/test_life_cycles.py",
+    "tests/state/simulated/test_new_environment.py",
     "tests/state/simulated/test_repairs.py",
     "tests/sqlite/test_builds.py",
     "tests/sqlite/test_changing_sqlite.py",
+    "tests/sqlite/test_damaged_files.py",
     "tests/sqlite/test_engine_snapshot.py",
     "tests/sqlite/test_engine_versions.py",
     "tests/sqlite/test_halted_majority.py",
     "tests/sqlite/test_no_original.py",
+    "tests/sqlite/test_old_snapshots.py",
+    "tests/sqlite/test_original_members.py",
     "tests/sqlite/test_originals.py",
     "tests/sqlite/test_processors.py",
     "tests/sqlite/test_stored_columns.py",
+    "tests/versions/test_waiting.py",
 )
 """The scenarios that run by default: those about whether a node may trust its data."""
 
