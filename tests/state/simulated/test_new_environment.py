@@ -94,14 +94,19 @@ def cluster_of(size, machine):
 
 def upgrade(cluster, change, monkeypatch, *, amount, stop):
     """Acknowledge commands before and after a checkpoint, and stop all nodes for the change. Returns the last result."""
-    # Releases before 0.19.0 have stored a fingerprint without the version of Python.
-    monkeypatch.setattr(environment, "python_minor", lambda: 0 if change == "an unknown Python" else 11)
+    monkeypatch.setattr(environment, "python_minor", lambda: 11)
+    with_versions = environment._with_versions
+    if (
+        change == "an unknown Python"
+    ):  # Releases before 0.19.0 have stored a fingerprint without any versions.
+        monkeypatch.setattr(environment, "_with_versions", lambda source, _: source)
     cluster.start().apply(amount)
     cluster.advance(10)
     # After so many commands, the leader logs the checksums of their results before the next checkpoint is due.
     for _ in range(COMMANDS):
         acknowledged = cluster.apply(amount)
     stop(cluster.advance(1), *cluster.ids)
+    monkeypatch.setattr(environment, "_with_versions", with_versions)
     if change == "SQLite":
         monkeypatch.setattr(sqlite3, "sqlite_version", "3.99.0")
     else:
