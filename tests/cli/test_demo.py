@@ -176,6 +176,7 @@ def test_wrong_log_fails_demo(
     folder: Path,
     tmp_path_factory: pytest.TempPathFactory,
     capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
     damage: Callable[[Log], None],
     expected: str,
 ) -> None:
@@ -191,8 +192,10 @@ def test_wrong_log_fails_demo(
             damage(log)
         return log
 
+    monkeypatch.setattr("totora.cli.demo.command.read_log", read)
+    monkeypatch.setattr("tempfile.tempdir", str(folder))
     with pytest.raises(Failed) as raised:
-        run_demo(file, entries=0, as_json=False, folder=folder, read=read)
+        run_demo(file, entries=0, as_json=False)
     finding = expected.format(index=index)
     assert str(raised.value) == f"the logs differ from the acknowledged lines: {finding}"
     output = capsys.readouterr().out
@@ -207,7 +210,7 @@ from pathlib import Path
 from totora.cli.demo import command as demo
 from totora.cli.demo.logs import read_log
 from totora.cli.main import main
-demo.run_demo.__kwdefaults__["read"] = lambda data_dir: read_log(data_dir)[data_dir.name == "node-3":]
+demo.read_log = lambda data_dir: read_log(data_dir)[data_dir.name == "node-3":]
 sys.argv = ["totora", "demo", "--json", "--entries", "100"]
 main()
 """
@@ -247,7 +250,7 @@ WAITING_DEMO = """
 import os, sys
 from totora.cli.demo import command as demo
 from totora.cli.main import main
-demo.run_demo.__kwdefaults__["read"] = lambda data_dir: os.read(0, 1) or demo.read_log(data_dir)
+demo.read_log = lambda data_dir, read=demo.read_log: os.read(0, 1) or read(data_dir)
 sys.argv = ["totora", "demo", "--json", "--entries", "10000"]
 main()
 """

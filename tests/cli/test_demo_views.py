@@ -17,6 +17,14 @@ KILLED = Event(5.27, "killed", "kill -9: node 3, the leader, is dead", "kill", {
 TOOK_OVER = Event(5.31, "took_over", "node 2 took over in term 2", "good", {"node": 2, "failover_ms": 40.2})
 
 
+@pytest.fixture
+def output(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """The lines that a view has printed so far."""
+    lines: list[str] = []
+    monkeypatch.setattr("totora.cli.demo.views._print", lines.append)
+    return lines
+
+
 def scene(**marks: Mark) -> Scene:
     """Return the middle of a demo: node 3 was the leader and was killed, and node 2 is the new leader."""
     scene = Scene("totora demo: 3 nodes replicate 300,000 lines of a text", 300_000, {})
@@ -139,15 +147,14 @@ def test_short_window_shows_latest_events() -> None:
     assert all(f"event {n}" in out.getvalue() for n in range(20))
 
 
-def test_control_characters_are_neutralized() -> None:
+def test_control_characters_are_neutralized(output: list[str]) -> None:
     evil = scene()
     evil.title = "of \x1b[2J.txt [bold]"
     evil.events = [Event(1.0, "finding", "found '\x07' [red]", "bad")]
     lines = picture(evil, color_system=None)
     assert "of \\x1b[2J.txt [bold]" in lines[0]
     assert "found '\\x07' [red]" in lines[-1]
-    output: list[str] = []
-    with PlainView(evil, output.append) as view:
+    with PlainView(evil) as view:
         view.happened(evil.events[0])
     assert output == ["of \\x1b[2J.txt [bold]", "  1.00 s  ✗ found '\\x07' [red]"]
 
@@ -169,11 +176,10 @@ def test_final_view_stays_on_screen() -> None:
 # -- plain lines
 
 
-def test_plain_output_shows_events_and_progress() -> None:
-    output: list[str] = []
+def test_plain_output_shows_events_and_progress(output: list[str]) -> None:
     moving = scene()
     moving.acknowledged = 0
-    with PlainView(moving, output.append) as view:
+    with PlainView(moving) as view:
         view.moved()
         moving.acknowledged = 29_999
         view.moved()
@@ -192,9 +198,8 @@ def test_plain_output_shows_events_and_progress() -> None:
 # -- JSON
 
 
-def test_json_output_has_events_and_counts() -> None:
-    output: list[str] = []
-    with JsonView(scene(), output.append) as view:
+def test_json_output_has_events_and_counts(output: list[str]) -> None:
+    with JsonView(scene()) as view:
         view.happened(TOOK_OVER)
         view.moved()
         view.moved()

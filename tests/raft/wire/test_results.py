@@ -2,6 +2,7 @@
 
 import sys
 from typing import Any
+from unittest.mock import patch
 
 import msgspec
 import pytest
@@ -75,9 +76,14 @@ def test_unencodable_error_is_sent_as_text() -> None:
     assert isinstance(over_the_wire(Holding(object())), RemoteError)
 
 
+def encode_within(limit_bytes, outcomes):
+    with patch("totora.raft.wire.results.RESULTS_BYTES_MAX", limit_bytes):
+        return encode_for_client(outcomes)
+
+
 def test_only_results_that_do_not_fit_are_replaced_by_an_error() -> None:
     """A batch has the results of many callers: the others get theirs."""
-    results = encode_for_client([b"a", bytes(2_000), 7, bytes(90)], limit_bytes=400)
+    results = encode_within(400, [b"a", bytes(2_000), 7, bytes(90)])
     small, large, number, other = decode_results(results, 5, frozenset())
     values = [
         msgspec.msgpack.decode(each) for each in (small, number, other) if isinstance(each, msgspec.Raw)
@@ -104,7 +110,7 @@ LARGE_ERROR = SoldOut("x" * 2_000)
 )
 def test_only_a_command_that_succeeded_is_said_to_have_taken_effect(outcome, kind) -> None:
     """A transactional command that raises is undone."""
-    results = encode_for_client([outcome], limit_bytes=900)
+    results = encode_within(900, [outcome])
     (failed,) = decode_results(results, 1, frozenset())
     assert results.size_bytes <= 900
     assert type(failed.error) is kind
@@ -115,7 +121,7 @@ def test_only_a_command_that_succeeded_is_said_to_have_taken_effect(outcome, kin
 def test_errors_count_towards_the_size_of_a_message() -> None:
     """An error carries its text and its arguments."""
     small = CommandFailed(0, ValueError("small"))
-    results = encode_for_client([CommandFailed(0, ValueError("x" * 2_000)), small, 7], limit_bytes=900)
+    results = encode_within(900, [CommandFailed(0, ValueError("x" * 2_000)), small, 7])
     large, other, number = decode_results(results, 1, frozenset())
     assert isinstance(large, CommandFailed)
     assert isinstance(large.error, RemoteError)

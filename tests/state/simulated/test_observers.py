@@ -85,26 +85,8 @@ def test_timer_without_a_registration_is_noticed(cluster):
 
 
 @pytest.mark.slow
-def test_leader_records_rules_that_a_later_command_needs():
-    """From then on, the node cannot go back to a release that lacks them."""
-    with Cluster(1, machine=Reminders) as cluster:
-        with later_release():
-            reminders = cluster.start().attach(Reminders())
-            context = probe.runtime(cluster.host(1).running).state.machine.context
-            cluster.call(lambda _: reminders.note("first"))
-            cluster.advance(0.1)
-            assert library_of(context.raft.log.summary.machine_version) <= RULES
-            context.local.group.depend_on(RULES + 1)
-            cluster.call(lambda _: reminders.note("second"))
-            cluster.advance(0.1)
-            assert library_of(context.raft.log.summary.machine_version) == RULES + 1
-        with pytest.raises(ConfigurationError, match="upgrade totora here"):
-            cluster.restart()
-
-
-@pytest.mark.slow
 def test_leader_records_the_latest_rules_when_its_state_comes_to_need_them(monkeypatch):
-    """A new condition in `Versions` needs no other change, even if no command calls `depend_on`."""
+    """From then on, the node cannot go back to a release that lacks them."""
     needs = Versions._needs
     is_needed = False
 
@@ -113,17 +95,20 @@ def test_leader_records_the_latest_rules_when_its_state_comes_to_need_them(monke
         yield library_version(RULES + 1), is_needed
 
     monkeypatch.setattr(Versions, "_needs", with_latest_rules)
-    with later_release(), Cluster(1, machine=Reminders) as cluster:
-        cluster.start().leader()
-        reminders = cluster.attach(Reminders())
-        log = probe.runtime(cluster.host(1).running).state.machine.context.raft.log
-        cluster.call(lambda _: reminders.note("first"))
-        cluster.advance(0.1)
-        assert library_of(log.summary.machine_version) <= RULES
-        is_needed = True
-        cluster.call(lambda _: reminders.note("second"))
-        cluster.advance(0.1)
-        assert library_of(log.summary.machine_version) == RULES + 1
+    with Cluster(1, machine=Reminders) as cluster:
+        with later_release():
+            cluster.start().leader()
+            reminders = cluster.attach(Reminders())
+            log = probe.runtime(cluster.host(1).running).state.machine.context.raft.log
+            cluster.call(lambda _: reminders.note("first"))
+            cluster.advance(0.1)
+            assert library_of(log.summary.machine_version) <= RULES
+            is_needed = True
+            cluster.call(lambda _: reminders.note("second"))
+            cluster.advance(0.1)
+            assert library_of(log.summary.machine_version) == RULES + 1
+        with pytest.raises(ConfigurationError, match="upgrade totora here"):
+            cluster.restart()
 
 
 def timekeeper_of(runtime):

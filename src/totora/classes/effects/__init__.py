@@ -34,8 +34,7 @@ To add a kind of effect, take these steps. `QueriesWoken` is a small example of 
 1. Add a struct with a free tag in `classes/store/changes.py`, and add it to the union `Change`.
 2. Earlier releases cannot decode it, and would stop. So add a name to `rules.Rule`, with a number that no
    release has yet. Create the change only if the entry has these rules; `Context.every` raises `VersionTooNew` until
-   then. If the state then depends on the change, the log must require these rules, so call `Group.depend_on` where it
-   is applied. A restore forgets that call. If snapshots keep the new state, also yield its condition in
+   then. If the state then depends on the change, the log must require these rules, so yield that condition in
    `Versions._needs`, even while it is false.
 3. In the method that commands call, refuse queries with `writing`, and call `at_commit`
    (`classes/transactions/transaction.py`). The leader records the change. Unit tests and execution on every node call

@@ -23,7 +23,6 @@ class Requirements(Observer):
         self._engine = engine
         self._objects = objects
         self._guard = guard
-        objects.group.on_rules = self.register
 
     @property
     def _may_write(self) -> bool:
@@ -60,5 +59,4 @@ class Requirements(Observer):
             self._guard(lambda: self._engine.keep_time(machine_version=version))
 
     def stop(self) -> None:
-        """Remove the callback from the objects, which may outlive the stopping node."""
-        self._objects.group.on_rules = lambda: None
+        """Do nothing, because this observer has no timer and no callback."""

@@ -35,8 +35,7 @@ class Group:
     objects: all objects by name, because a command may use any of them.
     stored: encodes and executes the calls inside timers and idempotency keys.
     version: the version in force (`version_numbers`).
-    used_rules: the highest feature level that was passed to `depend_on`.
-    on_rules, on_timer: tell the node that `used_rules` has risen, or that a timer was set. Any thread may call them.
+    on_timer: tells the node that a timer was set. Any thread may call it.
     next_number: where numbers continue since the last restore from a backup, or 0 if there was none.
     restrict: refuses writes that contain an addition whose version is not in force. It is None while the latest version
         of this program is in force.
@@ -49,16 +48,9 @@ class Group:
         self.database = database
         self.kept = KeptRecords()
         self.lost_changes = LostChanges()
-        self.version = self.used_rules = self.next_number = 0
+        self.version = self.next_number = 0
         self.restrict: Callable[[list[tuple[Draft, Encoded]], list[Change]], None] | None = None
-        self.on_rules: Callable[[], None] = lambda: None
         self.on_timer: Callable[[], None] = lambda: None
-
-    def depend_on(self, rules: int) -> None:
-        """Make the log require this feature level, because the current entry has another effect at earlier ones."""
-        if rules > self.used_rules:
-            self.used_rules = rules
-            self.on_rules()
 
 
 class Helpers(Protocol):

@@ -22,7 +22,7 @@ from ..support.text import count
 from .cluster import LocalCluster, NodeProcess, free_addresses
 from .feed import Feed
 from .logs import read_log
-from .steps import ReadLog, Script, together
+from .steps import Script, together
 from .text import Text, load
 from .verify import compare
 from .views import JsonView, PlainView, Scene, View
@@ -73,25 +73,16 @@ def demo(context: click.Context, file: Path | None, entries: int, tour: bool, as
         run_demo(file, entries=entries, as_json=as_json)
 
 
-def run_demo(
-    file: Path | None,
-    *,
-    entries: int,
-    as_json: bool,
-    folder: Path | None = None,
-    read: ReadLog = read_log,
-) -> None:
+def run_demo(file: Path | None, *, entries: int, as_json: bool) -> None:
     """Run the demo. Raises Failed if an acknowledged line is missing, repeated or out of order on any node.
 
     file: the text. Default: the text of this project, repeated to `entries` lines.
-    folder: where the data directories are created. They are removed at the end. Default: the system's temporary directory.
-    read: reads the log from the data directory of a stopped node.
     """
     text = load(file, entries)
 
     async def playing() -> None:
-        with tempfile.TemporaryDirectory("", "totora-demo-", folder, ignore_cleanup_errors=True) as data:
-            await _Play(text, Path(data), as_json, read).run()
+        with tempfile.TemporaryDirectory(prefix="totora-demo-", ignore_cleanup_errors=True) as data:
+            await _Play(text, Path(data), as_json).run()
 
     run(playing, "uninterrupted", lambda: "all nodes are stopped, their data is removed")
 
@@ -110,12 +101,12 @@ def _view(scene: Scene, as_json: bool) -> View:
 class _Play(Script):
     """Runs the steps of the demo and updates what it shows."""
 
-    def __init__(self, text: Text, folder: Path, as_json: bool, read: ReadLog) -> None:
+    def __init__(self, text: Text, folder: Path, as_json: bool) -> None:
         lines = text.lines
         title = f"totora demo: {NODES} nodes replicate {count(len(lines), 'line')} of {text.origin}"
         scene = Scene(title, len(lines), dict.fromkeys(range(1, NODES + 1)))
         cluster = LocalCluster(free_addresses(NODES), folder, SEGMENT_BYTES)
-        super().__init__(scene, _view(scene, as_json), cluster, read)
+        super().__init__(scene, _view(scene, as_json), cluster)
         self._feed = Feed(lines)
         self._fed = False
 
@@ -253,7 +244,7 @@ class _Play(Script):
         logs: dict[NodeId, list[Entry[str]]] = {}
         for id in self._cluster.nodes:
             self._scene.marks[id] = "reading"
-            logs[id] = await asyncio.to_thread(self._read, self._cluster.data_dir(id))
+            logs[id] = await asyncio.to_thread(read_log, self._cluster.data_dir(id))
         findings = await asyncio.to_thread(compare, logs, self._feed.lines, self._feed.acknowledged)
         damaged = {finding.node for finding in findings}
         for id in logs:

@@ -2,12 +2,10 @@
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Coroutine, Sequence
-from pathlib import Path
+from collections.abc import Coroutine, Sequence
 from typing import Any, Final
 
 from ...errors import RaftError
-from ...types import Entry
 from ..support.exits import Failed
 from ..support.text import why
 from .cluster import LocalCluster, NodeFailed
@@ -17,9 +15,6 @@ from .views import Event, Scene, Tone, View
 HANG_S: Final = 300.0
 """The maximum time for all steps. It is reached only if something hangs."""
 
-type ReadLog = Callable[[Path], list[Entry[str]]]
-"""Reads the log from the data directory of a stopped node."""
-
 
 class Script(ABC):
     """Runs steps that use node processes. Ends after the last step, after the first error, or when a node ends unexpectedly.
@@ -27,11 +22,10 @@ class Script(ABC):
     All nodes are stopped at the end.
     """
 
-    def __init__(self, scene: Scene, view: View, cluster: LocalCluster, read: ReadLog) -> None:
+    def __init__(self, scene: Scene, view: View, cluster: LocalCluster) -> None:
         self._scene = scene
         self._view = view
         self._cluster = cluster
-        self._read = read
 
     async def run(self) -> None:
         """Run all steps. Raises Failed if a step fails or hangs, or if a node ends unexpectedly."""

@@ -15,7 +15,7 @@ from ...types import Entry, NodeId
 from ..support.running import run
 from .cluster import LocalCluster, free_addresses
 from .logs import read_log
-from .steps import ReadLog, Script, together
+from .steps import Script, together
 from .verify import compare
 from .views import JsonView, PlainView, Scene
 
@@ -30,15 +30,15 @@ CHANGE_S: Final = 60.0
 """Timeout for a membership change. It is reached only if something hangs."""
 
 
-def run_tour(*, as_json: bool, folder: Path | None = None, read: ReadLog = read_log) -> None:
-    """Run the tour. Raises Failed if a membership change fails, or if an acknowledged line is missing, repeated or out of order.
+def run_tour(*, as_json: bool) -> None:
+    """Run the tour.
 
-    folder, read: as in `run_demo`.
+    Raises Failed if a membership change fails, or if an acknowledged line is missing, repeated or out of order.
     """
 
     async def playing() -> None:
-        with tempfile.TemporaryDirectory("", "totora-tour-", folder, ignore_cleanup_errors=True) as data:
-            await _Tour(Path(data), as_json, read).run()
+        with tempfile.TemporaryDirectory(prefix="totora-tour-", ignore_cleanup_errors=True) as data:
+            await _Tour(Path(data), as_json).run()
 
     run(playing, "uninterrupted", lambda: "all nodes are stopped, their data is removed")
 
@@ -69,12 +69,12 @@ class _Lines:
 class _Tour(Script):
     """Runs the steps of the tour."""
 
-    def __init__(self, folder: Path, as_json: bool, read: ReadLog) -> None:
+    def __init__(self, folder: Path, as_json: bool) -> None:
         title = f"totora demo --tour: from one node to {SIZE}, to {SIZE} others, to {LEFT}, while lines are appended"
         scene = Scene(title, 1, {})
         view = JsonView(scene) if as_json else PlainView(scene)
         cluster = LocalCluster(free_addresses(2 * SIZE), folder, SEGMENT_BYTES)
-        super().__init__(scene, view, cluster, read)
+        super().__init__(scene, view, cluster)
         self._lines = _Lines()
 
     async def _steps(self) -> None:
@@ -134,7 +134,7 @@ class _Tour(Script):
         await self._cluster.agreed(LEFT, self._lines.acknowledged.values())
         left = [id for id, process in self._cluster.processes.items() if process.running]
         await self._stop_nodes()
-        logs = {id: await asyncio.to_thread(self._read, self._cluster.data_dir(id)) for id in left}
+        logs = {id: await asyncio.to_thread(read_log, self._cluster.data_dir(id)) for id in left}
         lines = self._lines
         self._report_findings(await asyncio.to_thread(compare, logs, lines.sent, lines.acknowledged))
         entries = len(logs[left[0]])

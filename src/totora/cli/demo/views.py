@@ -1,7 +1,6 @@
 """Shows the demo without a terminal: as plain lines, or as JSON lines."""
 
 import time
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal, Protocol
 
@@ -86,20 +85,19 @@ def _print(line: str) -> None:
 class PlainView:
     """Prints plain lines, for pipes and files."""
 
-    def __init__(self, scene: Scene, write: Callable[[str], None] = _print) -> None:
+    def __init__(self, scene: Scene) -> None:
         self._scene = scene
-        self._write = write
         self._shown = 0
 
     def __enter__(self) -> PlainView:
-        self._write(escape(self._scene.title))
+        _print(escape(self._scene.title))
         return self
 
     def __exit__(self, *_: object) -> None:
         pass
 
     def happened(self, event: Event) -> None:
-        self._write(f"{event.at_s:6.2f} s  {SIGNS[event.tone]} {escape(event.text)}")
+        _print(f"{event.at_s:6.2f} s  {SIGNS[event.tone]} {escape(event.text)}")
 
     def moved(self) -> None:
         scene = self._scene
@@ -108,7 +106,7 @@ class PlainView:
             return
         self._shown = step
         nodes = ", ".join(f"node {id} {self._position(id)}" for id in scene.nodes)
-        self._write(
+        _print(
             f"{scene.elapsed_s:6.2f} s    {scene.share:4.0%}  {scene.acknowledged:,} acknowledged, "
             f"{scene.rate:,.0f}/s; committed: {nodes}"
         )
@@ -123,9 +121,8 @@ class PlainView:
 class JsonView:
     """Prints a JSON object for each event, and one with the progress every second."""
 
-    def __init__(self, scene: Scene, write: Callable[[str], None] = _print) -> None:
+    def __init__(self, scene: Scene) -> None:
         self._scene = scene
-        self._write = write
         self._next_s = 0.0
 
     def __enter__(self) -> JsonView:
@@ -135,7 +132,7 @@ class JsonView:
         pass
 
     def _print_json(self, line: dict[str, Any]) -> None:
-        self._write(to_json(line))
+        _print(to_json(line))
 
     def happened(self, event: Event) -> None:
         self._print_json({"event": event.name, "at_s": round(event.at_s, 3), **event.fields})
