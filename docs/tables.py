@@ -1,4 +1,4 @@
-"""The tables of the reference that come from the source, so that each description is written once.
+"""The tables of the manual that come from the source, so that each description is written once.
 
 A page includes one with the directive `{source-table}` and its name in `TABLES`.
 """
@@ -7,10 +7,13 @@ import ast
 import inspect
 import re
 from dataclasses import fields
+from itertools import pairwise
 from pathlib import Path
+from typing import get_args
 
 import totora
 from totora.raft.system.log_messages import EVENTS
+from totora.state.replica.judging import rights
 
 MIB = 1 << 20
 SETTING = re.compile(r"^(?:(.+):\n\n)?(\w+(?:, \w+)*): (.*(?:\n {4}.*)*)", re.MULTILINE)
@@ -68,7 +71,45 @@ def metrics_in(source):
                     yield name, kind, text
 
 
-TABLES = {"settings": settings, "log-events": log_events, "metrics": metrics}
+def attribute_docstrings(module):
+    """Return the string that follows each assignment in a module, by the assigned name. Python itself drops them."""
+    bodies = (getattr(node, "body", ()) for node in ast.walk(ast.parse(inspect.getsource(module))))
+    found = {}
+    for statements in (pair for body in bodies if isinstance(body, list) for pair in pairwise(body)):
+        match statements:
+            case ast.Assign([ast.Name(name)]), ast.Expr(ast.Constant(str(text))):
+                found[name] = text
+    return found
+
+
+def rights_of_a_node():
+    meanings = dict(re.findall(r"^([a-z ]+): (.+)", attribute_docstrings(rights)["Right"], re.MULTILINE))
+    yield "right", "the node may"
+    for right in get_args(rights.Right):
+        yield right, meanings[right]
+
+
+def conditions_of_a_node():
+    """Each condition, with the rights that it denies itself, and those that the conditions which come with it deny."""
+    meanings = attribute_docstrings(rights)
+    yield "condition", "meaning", "rights that the node lacks"
+    for condition in rights.Condition:
+        together = condition, *rights.ALSO_HOLD.get(condition, ())
+        denied = [
+            right
+            for right in get_args(rights.Right)
+            if any(right in rights.DENIED[each] for each in together)
+        ]
+        yield condition.replace("_", " "), " ".join(meanings[condition.name].split()), ", ".join(denied)
+
+
+TABLES = {
+    "settings": settings,
+    "log-events": log_events,
+    "metrics": metrics,
+    "rights": rights_of_a_node,
+    "conditions": conditions_of_a_node,
+}
 
 
 def markdown_of(name):

@@ -82,19 +82,28 @@ def test_references_of_the_overview_exist():
 
 @pytest.mark.slow
 @pytest.mark.required
-def test_reading_path_exists_and_has_the_stated_length():
-    lines = 0
-    for file, names in re.findall(r"^\| \d+ \| `(.+?)` \|(.+?)\|", read(OVERVIEW), re.MULTILINE):
+@pytest.mark.parametrize(("heading", "lines_max"), [("the log", 1_400), ("a repair", 800)])
+def test_reading_path_exists_and_has_the_stated_length(heading, lines_max):
+    section = read(OVERVIEW).split(f"## A reading path through {heading}")[1].split("\n## ")[0]
+    lines = set()
+    for file, names in re.findall(r"^\| \d+ \| `(.+?)` \|(.+?)\|", section, re.MULTILINE):
         module = ast.parse(read(SOURCE / file))
-        lines += module.body[0].end_lineno  # The docstring.
+        parts = module.body[:1]  # The docstring.
         for name in re.findall(r"`(.+?)`", names):
             node = module
             for part in name.split("."):
-                node = next((child for child in node.body if getattr(child, "name", "") == part), None)
+                node = next((child for child in node.body if name_of(child) == part), None)
                 assert node, f"{file} has no {name}"
-            lines += node.end_lineno - node.lineno + 1
-    (stated,) = re.findall(r"about ([\d,]+) lines", read(OVERVIEW))
-    assert lines == pytest.approx(int(stated.replace(",", "")), rel=0.1)
+            parts.append(node)
+        lines.update((file, line) for each in parts for line in range(each.lineno, each.end_lineno + 1))
+    (stated,) = re.findall(r"about ([\d,]+) lines", section)
+    assert len(lines) == pytest.approx(int(stated.replace(",", "")), rel=0.1)
+    assert len(lines) <= lines_max
+
+
+def name_of(statement):
+    """Return the name that a statement defines or annotates, or "" if there is none."""
+    return getattr(statement, "name", None) or getattr(getattr(statement, "target", None), "id", "")
 
 
 def test_map_has_each_main_folder():

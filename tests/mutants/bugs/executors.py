@@ -26,7 +26,7 @@ BUGS: Final = (
     _bug(
         "newer_leader_executes",
         "A leader executes nothing while an older SQLite is about to take over.",
-        (Executors._waits_for, "now_ns < until_ns", "False"),
+        (Executors._wait_for, "now_ns < until_ns", "False"),
         "test_newer_leader_executes_nothing_before_it_hands_over",
     ),
     _bug(
@@ -44,7 +44,7 @@ BUGS: Final = (
     _bug(
         "endless_wait_for_an_older_engine",
         "Calls wait for an older leader only once in a term.",
-        (Executors._waits_for, "now_ns < until_ns", "True"),
+        (Executors._wait_for, "now_ns < until_ns", "True"),
         "test_older_member_that_cannot_win_does_not_stop_calls",
     ),
     _bug(

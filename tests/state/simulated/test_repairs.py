@@ -70,7 +70,7 @@ def test_quarantine_is_durable_without_a_checkpoint(end):
     with Service() as service:
         checkpoints = probe.replica(diverging(service).host(1).running).checkpoints
         # The checkpoint at the mark has the wrong state. No later one finds space.
-        checkpoints.files.log_needs_bytes = lambda: 1 << 80 if checkpoints.quarantine else 0
+        checkpoints.files.log_needs_bytes = lambda: 1 << 80 if checkpoints._context.verdicts.quarantine else 0
         service.expect(lambda: service.status(1).quarantined, "node 1 is quarantined")
         getattr(service, end)(1).deploy(release(), 1)
         assert service.status(1).quarantined

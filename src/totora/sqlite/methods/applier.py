@@ -3,7 +3,7 @@
 import zlib
 from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Final, override
 
 import msgspec
 
@@ -52,6 +52,7 @@ class RecordedApplier(StoredApplier):
         super().__init__(local, around, settings, on_passed, admit)
 
     @property
+    @override
     def is_between_batches(self) -> bool:
         """Whether the state may be saved now.
 
@@ -60,10 +61,12 @@ class RecordedApplier(StoredApplier):
         """
         return super().is_between_batches and not self._pieces.first_index
 
+    @override
     def suspend(self) -> None:
         super().suspend()
         self._pieces.clear()
 
+    @override
     def _begin_batch(self, steps: int) -> int:
         if self.local.halt_reason is not None:
             return 0
@@ -86,6 +89,7 @@ class RecordedApplier(StoredApplier):
         reached = max(1, program_of(self.local.time.version), self._recorded.opened_version)
         return any(reached < each <= program_of(batch.machine_version) for each in self._data.scripts)
 
+    @override
     def _may_join(self, batch: Batch) -> bool:
         """Whether this batch may be applied together with the batches before it.
 
@@ -94,6 +98,7 @@ class RecordedApplier(StoredApplier):
         """
         return batch is self.source.upcoming[0] if self._pieces.first_index else super()._may_join(batch)
 
+    @override
     def _pass_commands(self) -> Batch:
         if self._pieces.first_index:
             self._pieces.clear()
@@ -109,6 +114,7 @@ class RecordedApplier(StoredApplier):
         self._decoded.clear()
         self.source.upcoming.clear()
 
+    @override
     def _halt(self, stage: InThread, index: LogIndex, error: UnrepeatableRecord) -> None:
         if self.progress.stage is stage:
             if self._pieces.first_index:
@@ -116,6 +122,7 @@ class RecordedApplier(StoredApplier):
             halt = Halt(index, zlib.crc32(error.outcome.encode(errors="replace")))
             self._on_halt(halt, partial(super()._halt, stage, index, error))
 
+    @override
     def _decode(self, batch: Batch) -> Commands:
         """Return the entries of a batch, still encoded.
 
@@ -125,6 +132,7 @@ class RecordedApplier(StoredApplier):
         first, *others = map(bytes, payloads_of(batch))
         return Commands(batch.first_index, [self._pieces.join(first), *others])
 
+    @override
     def _begin_upgrade(self, batch: Batch) -> None:
         """Apply an entry that raises the version.
 

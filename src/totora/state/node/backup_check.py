@@ -14,7 +14,7 @@ from ...raft.node.requests.backups import BackupState
 from ...raft.wire.client import NOT_COMPARED, Agreement
 from ...types import LogIndex, NodeId
 from ..replica.full_comparison import STEP_NS
-from ..replica.repairing.verdict import halt_of, is_changed
+from ..replica.repairing.verdict import halt_of, has_explaining_change
 lazy from ..replica.replica import Replica
 
 PAUSES_NS: Final = (1_000_000_000, 2_000_000_000, 4_000_000_000, 8_000_000_000)
@@ -141,7 +141,7 @@ class BackupCheck:
         if halt_of(report) is not None:
             # The peer has stopped at an entry that it cannot apply. If its SQLite or program has changed, that may be
             # the cause, so it proves no difference in the data.
-            return Agreement.UNCOMPARED if is_changed(report) else Agreement.DIFFERENT
+            return Agreement.UNCOMPARED if has_explaining_change(report) else Agreement.DIFFERENT
         for view in reversed(own.views):
             if view.point_index > self._first_index and (theirs := reports.view_of(peer, view.index)):
                 if theirs.checksum == view.checksum:

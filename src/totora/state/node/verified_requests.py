@@ -13,7 +13,7 @@ from .requests import MachineRequests
 
 
 class VerifiedRequests(MachineRequests):
-    """Refuses queries while the rows may have the values of another SQLite (`Auditor.why_unverified`).
+    """Refuses queries while the node lacks the right `query`, because its rows may have the values of another SQLite.
 
     Commands still pass, because their results come from the leader's entries.
     """
@@ -27,7 +27,7 @@ class VerifiedRequests(MachineRequests):
         deliver: DeliverAnswer,
         caller: Caller | None = None,
     ) -> Join:
-        if why := self._replica.auditor.why_unverified:
+        if why := self._replica.auditor.rights.why_not("query"):
             raise Unavailable(why)
         deliver = partial(self._deliver_if_verified, deliver)
         return super().ask_machine(query, receiver, timeout_s, level, deliver, caller)
@@ -36,7 +36,7 @@ class VerifiedRequests(MachineRequests):
         self, deliver: DeliverAnswer, query: object, to: Receiver, answer: object
     ) -> None:
         """Deliver an answer, unless the node has repeated the statements of another SQLite while the query waited."""
-        why = self._replica.auditor.why_unverified
+        why = self._replica.auditor.rights.why_not("query")
         deliver(query, to, Unavailable(why) if why else answer)
 
     def admit_proposal(self, client: Client, message: Propose) -> Propose | None:

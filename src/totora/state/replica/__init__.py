@@ -10,6 +10,7 @@
 - `replica`: runs the checkpoints, the checksum entries and the auditor of a node, from its start to its stop.
 - `saver`: writes the state to a snapshot or a checkpoint, one at a time.
 - `saving`: writes checkpoints and the state for backups, and reaches a checkpoint again after a start.
+- `verdicts`: owns the quarantine, the mismatch and the dispute of a node.
 
 A *replica* is the whole state of one node. Its *origin* is the saved state with which the node starts.
 
@@ -22,17 +23,32 @@ A *replica* is the whole state of one node. Its *origin* is the saved state with
 - A *loss* is a value that a saved state would not restore. A state with a loss allows no checkpoints.
 - The *keeper* is the worker thread that writes snapshots, checkpoints and the audit file.
 
-These words describe a state that may be wrong. `judging.rights` says what a node may do with it.
+These words describe a state that may be wrong. Here, in `state.stored` and in `sqlite.methods`, each has only this
+meaning. `judging.rights` has a condition for each, and says what a node may do in it.
 
-- *unchecked*: a replay that is not compared yet.
-- *unconfirmed*: a replay or a copy that no evidence shows to be right or wrong. Data on disk has a *replay flag* then,
-  and an edited replay in memory is in *doubt*.
-- *contradicted*: a replay that differs from a checksum entry.
+- *unchecked*: a replay whose outcome is not compared yet.
+- *unconfirmed*: a replay or a copy that no evidence shows to be right or wrong. There are two kinds:
+
+  - *doubted*: the state is in memory, and an edited program has replayed it. Its *doubt* is the first such command.
+  - *flagged*: the data is on disk. Its *replay flag* is the first such command.
+
+- *foreign*: a record of SQL that a leader with another SQLite or processor has made. Repeating it flags the data.
+- *unverified*: flagged, because the node has repeated records of another SQLite, and not only of another processor, or
+  has computed the generated columns of an old snapshot.
+- *contradicted*: a replay that differs from a checksum entry. If the node has to serve it, that is a *mismatch*.
 - *disputed*: members differ, and no majority agrees.
 - *outvoted*: a majority has another state. The node is *quarantined* as soon as a restart would know that.
-- *halted*: the node cannot repeat a record of a leader, or restore its snapshot. It is then *unusable*, which is the
-  status of any node whose release cannot use its state.
+- *halted*: the node applies no further entry, for example because it cannot repeat a record. It is then *unusable*,
+  which is the status of any node that refuses calls without a quarantine.
 - *waiting*: the node has halted before a new command, because other voters have another Python or SQLite.
+
+A few names in messages and logs are older than this list, and stay for the sake of other releases. A report's
+`unconfirmed_index` asks for a comparison point, and its `is_changed` says that a change may explain a difference. Its
+`unverified_index`, and the log event `replay_unverified`, concern an unconfirmed replay. The status `verifying` means
+that calls wait.
+
+In these three packages, a property or a method whose name is a question changes nothing. A method that both acts and
+answers is named by a verb, such as `review_hold`. The simulator checks their invariants (`sim.trust_checks`).
 
 A node's state is replaced when the leader sends a snapshot because the node lags, when an operator asks, or when its
 replay is contradicted or stays unconfirmed (`Auditor.need`). Unless the operator names the source, a contradicted or

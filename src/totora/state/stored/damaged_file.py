@@ -5,6 +5,7 @@ from typing import Final
 
 from ...types import LogIndex, NodeId
 from ..replica.context import Context
+from ..replica.judging.rights import Condition
 from .auditor import StoredAuditor
 from .local import LocalStored
 
@@ -23,6 +24,9 @@ class DamagedFile:
         self._context, self._local, self._auditor = context, local, auditor
         self._asked: Final = deque[LogIndex](maxlen=LAG_TICKS_MAX)
         """The applied index at each of the last ticks at which this node has asked for the members' reports."""
+        self._damage: str | None = None
+        """Why the node refuses calls, or None if it does not."""
+        auditor.rights.define(Condition.DAMAGED, lambda: self._damage)
 
     def start(self) -> None:
         """Refuse calls after a restart with a failed file, until the other voters have reported."""
@@ -50,7 +54,7 @@ class DamagedFile:
         return bool(state.other_voters)
 
     def _can_serve(self, voter: NodeId) -> bool:
-        is_refusing = self._local.damage is not None
+        is_refusing = self._damage is not None
         if voter in self._context.raft.state.unusable:
             return False
         if (report := self._auditor.reports.latest.get(voter)) is None:
@@ -63,6 +67,6 @@ class DamagedFile:
     def _set_refusal(self, may_refuse: bool) -> None:
         failure = self._auditor.audit.failed_check if may_refuse else None
         damage = failure and f"node {self._context.raft.id} has data that failed its check: {failure}"
-        if damage != self._local.damage:
-            self._local.damage = damage
+        if damage != self._damage:
+            self._damage = damage
             self._context.applier.review_release()

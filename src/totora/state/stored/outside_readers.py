@@ -62,8 +62,8 @@ class OutsideReaders:
 
     # -- hiding the file
 
-    def may_apply(self) -> bool:
-        """Whether the node may apply the next batch. A learner hides its file before it writes unverified rows."""
+    def prepare_batch(self) -> bool:
+        """Hide a learner's file before it gets rows that may be wrong. Returns whether the next batch may be applied."""
         return not self._is_learner or self.review()
 
     def review(self) -> bool:
@@ -74,7 +74,7 @@ class OutsideReaders:
         if progress.restore_count != self._restore_count:
             self._restore_count, self._goal = progress.restore_count, None
         visibility = self._data.visibility()
-        must_hide = self._is_learner and (self._may_be_wrong or self._is_rebuilding())
+        must_hide = self._is_learner and (not self._auditor.may("show") or self._review_rebuilding())
         if must_hide and not (visibility.is_locked and visibility.is_marked):
             # Cutting off connected readers reopens the file, which would break the node's own reading of it.
             self._change(partial(self._data.hide_file, may_reopen=not self._is_reading))
@@ -89,21 +89,11 @@ class OutsideReaders:
         return not state.configuration.is_voter(state.id)
 
     @property
-    def _may_be_wrong(self) -> bool:
-        auditor = self._auditor
-        # After an ordinary restart, the node checks the commands that it has missed too. The stored history leaves
-        # those out, because the program is unchanged, so such a restart cuts off no reader.
-        history = auditor.audit.history
-        has_unchecked_replay = history is not None and not history.may_serve
-        has_difference = auditor.difference is not None or self._checker.failure is not None
-        return has_difference or has_unchecked_replay or not auditor.may("send")
-
-    @property
     def _is_reading(self) -> bool:
         return self._context.saver.is_busy or self._checker.is_checking
 
-    def _is_rebuilding(self) -> bool:
-        """Whether the file is new, and has not caught up. This asks the leader how far the file must get."""
+    def _review_rebuilding(self) -> bool:
+        """Ask the leader how far a new file must get, and return whether the file has yet to catch up."""
         context = self._context
         if self._goal is not None:
             return context.progress.applied_index < self._goal

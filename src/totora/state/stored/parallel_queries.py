@@ -5,7 +5,7 @@ linearizable, even if it sees a run of commands whose end the event loop has not
 """
 
 from collections.abc import Callable, Iterable
-from typing import Final
+from typing import Final, override
 
 from ...errors import RaftError
 from ...raft.system.worker import ignore
@@ -52,13 +52,16 @@ class ParallelQueries(QueryScheduler):
         self._awaits_version = False
 
     @property
+    @override
     def has_ready(self) -> bool:
         return super().has_ready and not self._awaits_version
 
     @property
+    @override
     def do_commands_wait(self) -> bool:
         return self._readers.do_commands_wait
 
+    @override
     def answer(self) -> None:
         if self._local.data.has_version(program_of(self._local.time.version)):
             super().answer()

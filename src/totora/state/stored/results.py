@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, override
 
 from ...errors import OutcomeUnknown, RaftError
 from ...raft.api.backend import Deliver
@@ -51,6 +51,7 @@ class StoredGate(CallGate):
         self._recalls: dict[_Recall, None] = {}
         self._is_stopped = False
 
+    @override
     def await_results(self, index: LogIndex, count: int, deadline_ns: int, deliver: Deliver) -> None:
         def delivered(outcomes: Sequence[object] | RaftError) -> None:
             if isinstance(outcomes, OutcomeUnknown) and self._may_recall(index):

@@ -10,6 +10,7 @@ from ...raft.node.health.state_health import Fault
 from ...raft.node.node_context import NodeContext
 from ...reasons import Explanation
 from ...types import NodeStatus
+from ..replica.judging.rights import Condition
 from ..replica.replica import Replica
 from .auditor import StoredAuditor
 from .damaged_file import DamagedFile
@@ -31,7 +32,7 @@ class Upkeep:
     engines: compares the database engines of the members.
     checker: checks the file of the data.
     long_calls: notices a call that keeps the machine's thread busy.
-    may_apply: returns whether programs that read the file allow the next batch; see `OutsideReaders.may_apply`.
+    prepare_batch: returns whether programs that read the file allow the next batch; see `OutsideReaders.prepare_batch`.
     """
 
     def __init__(
@@ -48,6 +49,7 @@ class Upkeep:
         self._auditor: Final = auditor
         self._checkpoints: Final = replica.checkpoints
         self.engines: Final = EngineCheck(node, data.engine, data.scripts, data.processor)
+        auditor.rights.define(Condition.OTHER_ENGINE, lambda: self.engines.difference)
         self._failures: Final = FailureRecorder(node, local.stored_state)
         self.long_calls: Final = StoredLongCalls(node, local, context.progress, on_slow)
         self._rebuilder: Final = Rebuilder(node, context, local, auditor)
@@ -57,7 +59,7 @@ class Upkeep:
         self._outside_readers: Final = OutsideReaders(
             context, local, auditor, self.checker, is_real=node.ports.missing_file is not None
         )
-        self.may_apply: Final = self._outside_readers.may_apply
+        self.prepare_batch: Final = self._outside_readers.prepare_batch
         if data.problem is not None:
             node.log("error", "data_check_failed", why=data.problem)
 

@@ -41,7 +41,7 @@ class Confirmer(Observer):
 
     It runs on the event loop.
 
-    doubt: returns why the file must not be read, as words that follow "its node", or None if it may.
+    why_not: returns why the file must not be read, as words that follow "its node", or None if it may.
     """
 
     def __init__(
@@ -50,12 +50,12 @@ class Confirmer(Observer):
         ports: Ports,
         confirm_read: ConfirmRead,
         machine: SqliteMachine,
-        doubt: Callable[[], str | None],
+        why_not: Callable[[], str | None],
         *,
         has_methods: bool,
     ) -> None:
         self._context, self._ports, self._confirm_read = context, ports, confirm_read
-        self._machine, self._doubt, self._has_methods = machine, doubt, has_methods
+        self._machine, self._why_not, self._has_methods = machine, why_not, has_methods
         self.confirmations = 0
         self._directory = Path()
         self._listener: socket.socket | None = None
@@ -104,7 +104,7 @@ class Confirmer(Observer):
         if file is None or file.has_changed or self._context.progress.is_restoring:
             refusal: str | None = "is replacing its file"
         else:
-            refusal = self._review_wal(file.wal_bytes) or self._doubt()
+            refusal = self._review_wal(file.wal_bytes) or self._why_not()
         if refusal is not None or file is not self._file:
             self._file = file
             for worker in list(self._workers):

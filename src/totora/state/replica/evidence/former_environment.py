@@ -41,13 +41,13 @@ class FormerEnvironment:
             # A crash may have undone the effect of any entry in the log.
             self.note(record.versions, context.raft.log.last_index)
 
-    def is_foreign(self, program: int) -> bool:
+    def has_other_versions(self, program: int) -> bool:
         """Whether this fingerprint is known to have another Python or SQLite than this node."""
         return environment_of(program) not in (0, self._own)
 
     def note(self, program: int, last_index: LogIndex) -> None:
         """Record that this program may have executed the commands up to `last_index`, if its versions are others."""
-        if self.matters and self.is_foreign(program) and last_index > self._last_index:
+        if self.matters and self.has_other_versions(program) and last_index > self._last_index:
             self.program, self._last_index = program, last_index
             self._audit.environment = EnvironmentRecord(self._own, environment_of(program), last_index)
 

@@ -37,13 +37,13 @@ class ProvenanceKeeper:
         self._may_be_edited = may_be_edited
         self.copied_index: LogIndex = 0
 
-    def is_changed(self, *, is_replay: bool) -> bool:
+    def has_explaining_change(self, *, is_replay: bool) -> bool:
         if self._audit.is_unexplained:
             return False
         if self._logged_by == "nobody":
             # The log does not say which program has executed the commands, so assume the one that ran before this
             # start.
-            return is_replay and (self._may_be_edited or self._comparer.is_changed)
+            return is_replay and (self._may_be_edited or self._comparer.has_other_program)
         return self._logged_by == "another"
 
     def comparing(self, entry: ChecksumEntry) -> None:
@@ -52,10 +52,12 @@ class ProvenanceKeeper:
         if not (digests and entry.digests) or entry.first_index + len(entry.digests) <= digests.first_index:
             return
         is_incomplete = entry.is_replayed or entry.first_index > digests.first_index
-        if comparer.is_foreign(entry):
+        if comparer.is_of_other_program(entry):
             self._logged_by = "another"
         elif self._logged_by == "nobody" and is_incomplete:
-            self._logged_by = "another" if self.is_changed(is_replay=comparer.is_replayed) else "nobody"
+            self._logged_by = (
+                "another" if self.has_explaining_change(is_replay=comparer.is_replayed) else "nobody"
+            )
         elif self._logged_by == "nobody":
             self._logged_by = "this program"
 
@@ -66,12 +68,12 @@ class ProvenanceKeeper:
         if self._audit.copied_from is None:
             self._note(None, is_unexplained=False)
 
-    def contradicted(self, *, is_changed: bool) -> None:
+    def contradicted(self, *, has_explaining_change: bool) -> None:
         """Note that re-executed commands had another outcome than the logged one, and whether an edit explains that.
 
         Without this record, a later restart or deploy could be mistaken for the cause.
         """
-        self._note(self._audit.copied_from, is_unexplained=not is_changed)
+        self._note(self._audit.copied_from, is_unexplained=not has_explaining_change)
 
     def copied(self, source: NodeId | None, index: LogIndex, *, is_unexplained: bool = False) -> None:
         """Note that the state was replaced by that of `source` at the entry `index`.

@@ -10,7 +10,7 @@ from typing import Literal, NamedTuple
 
 from ....raft.core.messages import StateReport, StateView
 from ....types import LogIndex, NodeId
-from ..repairing.verdict import better_members, doubt_of, is_flagged, most_original
+from ..repairing.verdict import better_members, first_unconfirmed, is_unconfirmed, most_original
 
 
 class Outcome(NamedTuple):
@@ -57,7 +57,7 @@ def weigh_doubt(
     may_end = reports.keys() >= set(connected) and (knows_all or has_moved_on)
     if not (better := better_members(usable, index)):
         # A follower that outranks its leader must serve first, because only then can the leader copy its state.
-        if may_end and followed is not None and doubt_of(followed) < index:
+        if may_end and followed is not None and first_unconfirmed(followed) < index:
             return Outcome("serve")
         return Outcome("best" if may_end and not follows else "wait")
 
@@ -67,7 +67,7 @@ def weigh_doubt(
         return Outcome("wait")
     for id in sources:
         if _states(views) & _states(reports[id].views):
-            if not is_flagged(reports[id]):
+            if not is_unconfirmed(reports[id]):
                 return Outcome("confirmed", id)
             # That member is in doubt too, so it confirms nothing, and a copy would change nothing. A leader ends its
             # doubt all the same, or it and its more original follower would wait for each other.

@@ -19,7 +19,7 @@ from ..evidence.checksum_writer import max_entry_bytes
 from ..evidence.comparing import Comparer
 from ..evidence.reports import Reports
 from ..repairing.repair import Repair
-from ..repairing.verdict import better_members, doubt_of
+from ..repairing.verdict import better_members, first_unconfirmed
 from ..saving.checkpoints import Checkpoints
 from .doubt import Outcome, weigh_doubt
 
@@ -63,11 +63,11 @@ class DoubtKeeper:
         self._comparer, self._reports, self._repair = comparer, reports, repair
         self._on_changed = on_changed
         self._saved_index = saved_index
-        """A member's unverified replay up to this entry does not concern this node. It is 0 after a copy."""
+        """A member's unconfirmed replay up to this entry does not concern this node. It is 0 after a copy."""
         self.unchecked_index: LogIndex = 0
         """The first command of a replay that the node has not served yet, or 0."""
-        self.unverified_index: LogIndex = 0
-        """See `StateReport`."""
+        self.warned_index: LogIndex = 0
+        """The last entry of a replay in this state that has caused a warning, or 0. Reports call it `unverified_index`."""
         self.settled_index: LogIndex = 0
         """The entry at which a doubt has ended, or 0."""
         self.end_deadline_ns = 0
@@ -204,7 +204,7 @@ class DoubtKeeper:
         if 0 < self.end_deadline_ns <= context.clock.now_ns() and not self._may_have_ended:
             self.end_deadline_ns = 0
             self._on_changed()
-        if self._checkpoints.index < self.unverified_index and self._has_other_bytes:
+        if self._checkpoints.index < self.warned_index and self._has_other_bytes:
             # No later replay could match the logged checksums of this state, so after a crash all nodes would refuse
             # a further edit. Other states wait for their usual checkpoint, before which a rollback undoes the replay.
             self._checkpoints.save_again()
@@ -254,7 +254,7 @@ class DoubtKeeper:
 
     def _accept(self) -> None:
         """End the doubt without a confirmation."""
-        if not self.unverified_index:
+        if not self.warned_index:
             self._warn(self._replay_end)
         self.end()
 
@@ -277,13 +277,13 @@ class DoubtKeeper:
         """Inherit the doubt of a snapshot that this node has installed."""
         if peer == self._snapshot_source and report.is_trusted and self._local.is_in_memory:
             self._snapshot_source = None
-            if 0 < doubt_of(report) <= self._context.snapshot_index:
-                self._audit.doubt_index = doubt_of(report)
+            if 0 < first_unconfirmed(report) <= self._context.snapshot_index:
+                self._audit.doubt_index = first_unconfirmed(report)
 
     def rely_on(self, member: NodeId | None, *, is_copy: bool = True) -> None:
         """Note that the state was copied from this member, or is trusted because it equals that member's."""
         if self._local.is_in_memory:  # Data on disk has flags for this purpose (`stored.history`).
-            self._relies_on, self.unverified_index = member, 0
+            self._relies_on, self.warned_index = member, 0
             if is_copy:
                 self._saved_index, self._audit.served_replay = 0, None
             self.inherit_warning()
@@ -294,7 +294,7 @@ class DoubtKeeper:
         return self._relies_on is not None and self._relies_on in self._reports.peers
 
     def inherit_warning(self) -> None:
-        """Warn if the member on which this node relies has an unverified replay, because both have the same data."""
+        """Warn if the member on which this node relies has an unconfirmed replay, because both have the same data."""
         report = None if self._relies_on is None else self._reports.latest.get(self._relies_on)
         if report is not None and report.is_trusted:
             self._relies_on = None
@@ -302,7 +302,7 @@ class DoubtKeeper:
                 self._warn(report.unverified_index)
 
     def _warn(self, index: LogIndex) -> None:
-        self._relies_on, self.unverified_index = None, index
+        self._relies_on, self.warned_index = None, index
         why = (
             f"an edited program has executed the last commands up to entry {index:,} again, and no member could "
             "confirm their effect: check the data that they have written"
@@ -315,7 +315,7 @@ class DoubtKeeper:
 
         A node that was killed before its first checkpoint can only learn that from the members.
         """
-        return self._comparer.is_changed or any(
+        return self._comparer.has_other_program or any(
             each.program not in (0, self._context.program)
             or self._progress.restored_index < each.changed_index < JOINED
             for each in self._reports.latest.values()

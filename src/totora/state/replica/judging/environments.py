@@ -18,7 +18,7 @@ from ...apply.checksum_entries import ChecksumEntry
 from ...fingerprint.environment import environment_of
 from ..context import Context
 from ..evidence.former_environment import FormerEnvironment
-from ..repairing.verdict import is_flagged
+from ..repairing.verdict import is_unconfirmed
 from .replay_judge import ReplayJudge
 
 WHY_WAITING: Final = (
@@ -31,7 +31,7 @@ WHY_WAITING: Final = (
 
 def _is_original(report: StateReport) -> bool:
     """Whether a member has the acknowledged effect of all commands that it has reached, and takes new ones."""
-    return report.is_trusted and not (is_flagged(report) or report.is_waiting)
+    return report.is_trusted and not (is_unconfirmed(report) or report.is_waiting)
 
 
 class Environments:
@@ -86,14 +86,14 @@ class Environments:
             self._reports[peer] = report
             self._cleared_for = None
             self._review_originals()
-            if self._is_foreign(self._environment_at(self._raft.leader_id)):
+            if self._is_other(self._environment_at(self._raft.leader_id)):
                 self._replay.suspect_environment()
             if self._is_undecided:
                 self._context.applier.wake()
 
     def passed_checksums(self, entry: ChecksumEntry) -> None:
         """Note a checksum entry of the log, whose program may have executed the replayed commands."""
-        if self._is_enabled and self._former.is_foreign(entry.program):
+        if self._is_enabled and self._former.has_other_versions(entry.program):
             if entry.digests and not entry.is_replayed:
                 self._former.note(entry.program, entry.first_index + len(entry.digests) - 1)
             self._replay.suspect_environment()
@@ -117,7 +117,7 @@ class Environments:
 
     # -- the members
 
-    def _is_foreign(self, environment: int) -> bool:
+    def _is_other(self, environment: int) -> bool:
         return environment not in (0, self._own)
 
     def _environment_at(self, id: NodeId | None) -> int:
@@ -161,7 +161,7 @@ class Environments:
                 "execute"  # The declaration may reach one host at a time, and must not make the others wait.
             )
         of_leader = self._environment_at(leader_id) or self._own
-        others = set(filter(self._is_foreign, map(self._environment_at, self._voters)))
+        others = set(filter(self._is_other, map(self._environment_at, self._voters)))
         if leader_id is not None and others == {of_leader}:
             # The leader may count the voters differently, or have release 0.19.0, which never waits. Its decision
             # applies, so that a command never runs in both environments.
@@ -171,7 +171,9 @@ class Environments:
     def _review_originals(self) -> None:
         """Tell the core which members would go on serving the acknowledged values, so that a change keeps one of them."""
         reports = {id: each for id, each in self._reports.items() if id in self._raft.state.linked}
-        is_mixed = any(each.is_waiting or self._former.is_foreign(each.program) for each in reports.values())
+        is_mixed = any(
+            each.is_waiting or self._former.has_other_versions(each.program) for each in reports.values()
+        )
         originals, possible, waiting = set[NodeId](), set[NodeId](), set[NodeId]()
         if is_mixed or self.is_waiting or self._unreported - self._voters:
             reports[self._raft.id] = self._own_report()
@@ -221,7 +223,7 @@ class Environments:
     def _note_replay(self, batch: Batch) -> None:
         """Make sure that the outcome of this old batch is verified if it may have run in another environment."""
         leader = self._reports.get(self._raft.leader_id or 0)
-        if leader is not None and self._former.is_foreign(leader.program):
+        if leader is not None and self._former.has_other_versions(leader.program):
             self._replay.suspect_environment()
             if _is_original(leader):
                 self._former.note(leader.program, self._raft.commit_index)

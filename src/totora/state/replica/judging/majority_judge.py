@@ -63,7 +63,7 @@ class MajorityJudge:
         on_changed: Callable[[], None],
     ) -> None:
         self._context, self._local, self._progress = context, context.local, context.progress
-        self._checkpoints, self._audit = checkpoints, audit
+        self._checkpoints, self._audit, self._verdicts = checkpoints, audit, context.verdicts
         self._comparer, self._reports = comparer, reports
         self._on_changed = on_changed
         self.pending_difference = ""
@@ -71,7 +71,7 @@ class MajorityJudge:
         self._legacy_difference = ""
         """How this node differs from the checksums in an entry before `Rule.MARKS`, which no majority can judge."""
         self.state_view: StateView | None = None
-        self.recheck_index: LogIndex = self._progress.restored_index + 1 if checkpoints.is_disputed else 0
+        self.recheck_index: LogIndex = self._progress.restored_index + 1 if self._verdicts.is_disputed else 0
         self._stage: _Settled | _Recording | _Restarted = _Settled()
         if self.is_outvoted:
             self._stage = _Restarted(context.raft.log.last_index + 1)
@@ -87,7 +87,7 @@ class MajorityJudge:
 
     @property
     def is_outvoted(self) -> bool:
-        return self._checkpoints.quarantine is not None
+        return self._verdicts.quarantine is not None
 
     @property
     def is_recording(self) -> bool:
@@ -97,7 +97,7 @@ class MajorityJudge:
     def difference(self) -> str | None:
         """A sentence about how this node differs from a majority, other members or an older leader, or None."""
         if self.is_outvoted:
-            id, difference = self._context.raft.id, self._checkpoints.quarantine
+            id, difference = self._context.raft.id, self._verdicts.quarantine
             return f"node {id} differs from a majority: {difference}: remove the cause, and {self._remedy}"
         if self.dispute:
             return f"the members differ, and {NO_MAJORITY}: {self.dispute}"
@@ -142,11 +142,11 @@ class MajorityJudge:
         self._stage = _Settled()
         has_loss = self._leader_has_loss or self._comparer.has_loss
         if finding.is_identical and (has_loss or self._checkpoints.awaits_removal):
-            self._checkpoints.quarantine = None
+            self._verdicts.end_quarantine()
             return True
         return False
 
-    def differs_from_legacy_leader(self, index: LogIndex, difference: str) -> None:
+    def note_legacy_difference(self, index: LogIndex, difference: str) -> None:
         if not self._legacy_difference:
             self._legacy_difference = difference
             self._audit.remember(Found(difference, is_dispute=True))
@@ -169,7 +169,8 @@ class MajorityJudge:
     # -- verdicts
 
     def outvoted(self, index: LogIndex, difference: str) -> None:
-        self._checkpoints.quarantine, self._stage = difference, _Recording(index)
+        self._verdicts.begin_quarantine(difference)
+        self._stage = _Recording(index)
         self._audit.remember(Found(difference))
         self._audit.write()
         if self._audit.is_durable:
@@ -200,7 +201,8 @@ class MajorityJudge:
         that would raise an alarm on the correct member too.
         """
         if self.dispute and not self.is_outvoted:
-            self._checkpoints.is_disputed |= self._local.takes_snapshots and not self._comparer.is_replayed
+            if self._local.takes_snapshots and not self._comparer.is_replayed:
+                self._verdicts.begin_dispute()
             program = self._context.program if self.has_newest_program else None
             self._audit.remember(Found(self.dispute, program, is_dispute=True))
             self._audit.write()
@@ -218,7 +220,7 @@ class MajorityJudge:
 
     def cleared(self) -> None:
         """Note that no member's checksums contradict this node, which may end a dispute or a pending difference."""
-        if self._checkpoints.is_disputed:
+        if self._verdicts.is_disputed:
             self._review_dispute()
         self.dispute = ""
         if all(self._has_passed(member.id) for member in self._context.raft.link_peers):
@@ -236,7 +238,7 @@ class MajorityJudge:
         elif view is not None and has_quorum(
             raft.configuration, lambda id: id == raft.id or self._reports.has_view(id, view)
         ):
-            self._checkpoints.is_disputed = False
+            self._verdicts.end_dispute()
 
     def _has_passed(self, peer: NodeId) -> bool:
         """Whether a member has reported a comparison at or after the log entry at which checksums differed."""

@@ -37,7 +37,7 @@ async def replay(plan: Replay, local: LocalMachine, node: NodeContext, kind: typ
     # An error of the replay is ignored, because the checkpoint then replaces whatever the replay has left.
     with suppress(Exception):
         if plan.read_base is not None:
-            await on_worker(ports.keeper, partial(temporary.state.restore_unchecked, plan.read_base()))
+            await on_worker(ports.keeper, partial(temporary.state.restore_without_check, plan.read_base()))
         local.state.begin_replay()
         await _execute(plan, temporary, node, kind)
         is_same = await on_worker(

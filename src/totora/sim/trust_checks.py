@@ -1,0 +1,46 @@
+"""Checks the invariants of the code that decides whether a node may trust its data, after each step of a node.
+
+Many places change the conditions of a node, and each must then bring its `CallGate` up to date. If one forgets that, the
+node answers from a state that may be wrong, or lets calls wait for ever.
+"""
+
+from typing import Final
+
+from ..raft.node.runtime import Runtime
+from ..state.node.applied_machine import AppliedMachine
+from ..state.replica.judging.rights import ALSO_HOLD, Condition
+from ..state.replica.replica import Replica
+
+AGREES: Final = "the gate for calls agrees with the table of rights"
+IMPLIED: Final = "a condition comes with those that `ALSO_HOLD` lists"
+KINDS: Final = "only a state in memory is in doubt, and only data on disk is flagged"
+DURABLE: Final = "a node that serves a mismatch has recorded it"
+
+
+def check_trust(runtime: Runtime) -> None:
+    """Check a running node between two of its steps. Raises AssertionError if it has broken an invariant."""
+    if not isinstance(state := runtime.state, AppliedMachine):
+        return
+    replica = state.machine.replica
+    _check_gate(replica)
+    _check_conditions(replica)
+
+
+def _check_gate(replica: Replica) -> None:
+    gate, auditor, id = replica.context.gate, replica.auditor, replica.context.raft.id
+    assert gate.is_held != auditor.may("answer"), f"{AGREES}: node {id} " + (
+        "holds its calls, but may answer" if gate.is_held else "serves calls, but may not answer"
+    )
+    assert gate.refusal is not None or auditor.may("admit"), (
+        f"{AGREES}: node {id} takes calls, but may not admit"
+    )
+
+
+def _check_conditions(replica: Replica) -> None:
+    context, is_in = replica.context, replica.auditor.rights.is_in
+    for condition, others in ALSO_HOLD.items():
+        assert not is_in(condition) or all(map(is_in, others)), (
+            f"{IMPLIED}: node {context.raft.id} is {condition}"
+        )
+    assert not is_in(Condition.FLAGGED if context.local.is_in_memory else Condition.DOUBTED), KINDS
+    assert not is_in(Condition.REPORTED) or context.verdicts.mismatch is not None, DURABLE
