@@ -36,6 +36,7 @@ class History:
 
     def __init__(self, seed, monkeypatch):
         self._rng = rng = random.Random(seed)
+        self._timing_rng = random.Random(f"timing {seed}")
         kind, settings = kind_of(seed), Settings(heartbeat_s=0.4, segment_bytes=SEGMENT_BYTES)
         size = rng.choice([1, 1, 3, 3, 3, 3, 5])
         self._world = World(seed, size=size, joiners=SPARE_HOSTS, machine=kind.machine, settings=settings)
@@ -199,8 +200,18 @@ class History:
             self._draw_versions(),
         )
         site.tell(f"{how} all, and start them with {versions}")
+        late = [(await site.leader()).id] if self._timing_rng.random() < 0.5 and len(site.members) > 2 else []
+        if late:
+            # The followers learn of a commit late, so only the leader has applied this write.
+            await site.write(late)
+            self._world.isolate(late[0])
+            site.tell(f"node {late[0]} is cut off after a write, and starts late")
         await site.end(site.members, how)
-        await site.start_members(lambda _: versions)
+        self._world.heal()
+        await asyncio.gather(*(site.start(id, versions) for id in site.members if id not in late))
+        for id in late:
+            await site.serves(5)
+            await site.start(id, versions)
         await self._recover()
 
     async def _crash(self):

@@ -6,7 +6,7 @@ from typing import NamedTuple
 import msgspec
 
 from tests.versions.hosts import NEW, NEW_PYTHON, NEW_SQLITE, OLD, PATCHED_SQLITE, Versions
-from totora import Service, SqlDatabase, SqliteMachine, command, query
+from totora import Service, SqlDatabase, SqliteMachine, Stale, command, query
 from totora.sim.sqlite_connections import execute, read
 from totora.sqlite.connections.client.transaction import Transaction
 from totora.state.fingerprint import environment
@@ -82,7 +82,8 @@ async def _read_by_connection(host):
 async def _write_by_apply(host, key):
     node = host.running
     await node.apply(key, timeout_s=TIMEOUT_S)
-    return {key: (await node.query(None, timeout_s=TIMEOUT_S))[key]}
+    # A linearizable query would tell the followers of the commit, so that they would never lag behind a caller.
+    return {key: (await node.query(None, read=Stale(5), timeout_s=TIMEOUT_S))[key]}
 
 
 async def _read_by_apply(host):

@@ -1,5 +1,6 @@
 """If every node executes the commands, a node with another Python or SQLite than most voters executes no new ones."""
 
+import asyncio
 import itertools
 import re
 from contextlib import suppress
@@ -278,6 +279,100 @@ def test_crash_of_all_nodes_needs_the_former_versions_or_an_option(play, kind, r
     async def endings(site):
         await site.sleep(8)
         return [str(await host.running.stopped()) for host in site.hosts.values() if not host.up]
+
+    play(kind, scenario)
+
+
+async def stop_before_followers_apply(site, how="stop"):
+    """End all nodes after a write that only the leader has applied, and start the two followers with new versions."""
+    assert await site.write([3])
+    site.world.isolate(3)
+    await asyncio.gather(site.end([3], how), site.end([1, 2]))
+    site.world.heal()
+    await asyncio.gather(site.start(1, NEW), site.start(2, NEW))
+    assert not await site.serves(8)
+    assert "node 3 is not connected" in " ".join(site.refusals)
+
+
+@both_kinds
+@pytest.mark.parametrize(
+    "remedy", ["the late node", "a restart and the late node", "former versions", "accept_replay"]
+)
+def test_nodes_that_restart_together_wait_for_a_late_leader(play, kind, remedy):
+    async def scenario(site):
+        await stop_before_followers_apply(site)
+        if remedy == "accept_replay":
+            index = max(map(int, re.findall(r"accept-replay (\d+)", " ".join(site.refusals))))
+            site.world.settings, site.acknowledged = replace(site.world.settings, accept_replay=index), {}
+        if remedy != "the late node":
+            await site.end([1, 2])
+            await asyncio.gather(
+                *(site.start(id, OLD if remedy == "former versions" else NEW) for id in (1, 2))
+            )
+        if "late node" not in remedy:
+            await site.require_service("remedy")
+            return
+        assert not await site.serves(4)
+        await site.start(3, NEW)
+        await require_full_service(site)
+
+    play(kind, scenario)
+
+
+def test_late_leader_that_has_lost_the_effect_lets_nobody_execute_the_command(play):
+    async def scenario(site):
+        await stop_before_followers_apply(site, "kill")
+        await site.start(3, NEW)
+        assert not await site.serves(15)
+        await site.end(site.members)
+        await site.start_members(lambda _: OLD)
+        await require_full_service(site)
+
+    play(MEMORY, scenario)
+
+
+class Telling(InMemory):
+    """Returns the amount that it stores, so that the logged results contradict a replay with another Python."""
+
+    def apply(self, command: int) -> int:
+        self.amounts[command] = environment.python_minor()
+        return self.amounts[command]
+
+
+@pytest.mark.parametrize("machine", [InMemory, Telling])
+def test_missed_commands_are_not_served_if_no_member_can_supply_a_copy(play, machine):
+    async def scenario(site):
+        for id in 1, 2:
+            await restart(site, id, NEW)
+        await site.end([3], "kill")
+        await site.require_service()
+        assert await site.write([1])
+        await site.sleep(8)
+        for id in 1, 2:
+            site.hosts[id].fill_disk(0)
+        await site.start(3)
+        for _ in range(20):
+            await site.answers(3)  # This fails the test if a value differs.
+            await site.sleep(1)
+
+    play(MEMORY._replace(machine=machine), scenario)
+
+
+@both_kinds
+def test_either_of_two_waiting_nodes_may_stop(play, kind):
+    async def scenario(site):
+        await restart(site, 1, NEW)
+        assert await site.why_not_stop(2, RECOVERY_S) is None
+        await site.end([2])
+        assert await site.write([3])
+        await site.start(2, NEW)
+        await site.sleep(6)
+        assert await site.write([3])
+        await site.sleep(2)
+        assert waiting(site) == [1, 2]
+        assert await site.why_not_stop(3, 1) is not None
+        await upgrade_in_turn(site)
+        await require_full_service(site)
 
     play(kind, scenario)
 

@@ -26,13 +26,13 @@ class FormerEnvironment:
         self._own: Final = environment_of(context.program)
         runs_commands = self._own != 0 and not context.local.runs_once(settings)
         self.matters: Final = runs_commands and not settings.mixed_versions
-        self.program, self._last_index = 0, 0
+        self.program, self.last_index = 0, 0
         """The program with the other versions, and the last entry that it may have executed. Both are 0 without one."""
         if not self.matters:
             return
         audit.environment = EnvironmentRecord(self._own)
         record, run = _stored_record(opened), opened.audit.stored.last_run
-        if record.former_index > opened.start_index:
+        if record.former_index >= max(opened.start_index, 1):
             # The last start has not got past those commands. After a return to their versions, nothing is left to note.
             self.note(record.former_versions, record.former_index)
         elif run is not None and run.has_stopped and run.incarnation == opened.incarnation - 1:
@@ -47,23 +47,31 @@ class FormerEnvironment:
 
     def note(self, program: int, last_index: LogIndex) -> None:
         """Record that this program may have executed the commands up to `last_index`, if its versions are others."""
-        if self.matters and self.has_other_versions(program) and last_index > self._last_index:
-            self.program, self._last_index = program, last_index
+        if self.matters and self.has_other_versions(program) and last_index > self.last_index:
+            self.program, self.last_index = program, last_index
             self._audit.environment = EnvironmentRecord(self._own, environment_of(program), last_index)
 
     def includes(self, index: LogIndex) -> bool:
         """Whether the command at `index` may have run with other versions, and no operator has accepted a replay."""
-        return self._context.settings.accept_replay < index <= self._last_index
+        return self._context.settings.accept_replay < index <= self.last_index
+
+    @property
+    def may_reach_further(self) -> bool:
+        """Whether the other versions may also have executed commands after `last_index`, at another member.
+
+        For example, a leader acknowledges a command before its followers apply it, and all nodes may stop in between.
+        """
+        return self._context.settings.accept_replay <= self.last_index and self.program != 0
 
     def forget(self) -> None:
         """Drop the record, because the node serves new commands. After a crash, its present versions are the former ones."""
-        if self._last_index:
-            self.program, self._last_index = 0, 0
+        if self.last_index:
+            self.program, self.last_index = 0, 0
             self._audit.environment = EnvironmentRecord(self._own)
             self._audit.write()
 
     async def record_stop(self) -> None:
-        """Tell the next start how far this process has come. Later entries in its log have not run here."""
+        """Tell the next start how far this process has come. Later entries in its log have not run at this node."""
         if self.matters:
             applied_index = self._context.progress.applied_index
             self._audit.last_run = LastRun(

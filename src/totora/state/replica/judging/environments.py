@@ -7,25 +7,32 @@ command may compute other values in another environment. See docs/design/diverge
 from collections.abc import Callable
 from typing import Final, Literal
 
+from ....raft.client.diagnosis import format_nodes
 from ....raft.core.batch import Batch, Kind
 from ....raft.core.configuration import Configuration
 from ....raft.core.messages import StateReport
 from ....raft.core.quorum import has_quorum
 from ....raft.core.roles import Leader
-from ....types import NodeId
+from ....types import FAR_NS, NodeId
 from ....version_numbers import program_of
 from ...apply.checksum_entries import ChecksumEntry
 from ...fingerprint.environment import environment_of
 from ..context import Context
 from ..evidence.former_environment import FormerEnvironment
-from ..repairing.verdict import is_unconfirmed
+from ..repairing.verdict import better_members, is_unconfirmed
 from .replay_judge import ReplayJudge
 
-WHY_WAITING: Final = (
+_WHY_WAITING: Final = (
     "it executes no new commands, because other voters have another Python or SQLite, which may compute other values. "
-    "Stop all programs that write and restart this node, or restart all nodes together with the same versions. If "
-    "your results do not depend on those versions, restart this node with --mixed-versions or "
+    "{remedy}. If your results do not depend on those versions, restart this node with --mixed-versions or "
     "Settings(mixed_versions=True) (docs/guide/upgrade.md#a-node-executes-no-new-commands)"
+)
+_COPY: Final = (
+    "Stop all programs that write and restart this node, or restart all nodes together with the same versions"
+)
+_CATCH_UP: Final = (
+    "Its machine has no snapshots, so restart this node with the versions of those voters. When it has caught up, stop "
+    "all programs that write, and upgrade again"
 )
 
 
@@ -44,6 +51,7 @@ class Environments:
     own_report: returns what this node tells the members.
     ask_members: exchanges reports with the connected members.
     on_waiting: called when the node begins to wait.
+    lack_of_voters: why the node refuses calls until an absent voter has reported, or None if it does not.
     """
 
     def __init__(
@@ -60,6 +68,12 @@ class Environments:
         self._own: Final = environment_of(context.program)
         self._is_enabled: Final = former.matters
         self.is_waiting = False
+        local = context.local
+        can_copy = local.takes_snapshots or local.is_in_memory
+        self.why_waiting: Final = _WHY_WAITING.format(remedy=_COPY if can_copy else _CATCH_UP)
+        self.lack_of_voters: str | None = None
+        self._refusal_ns = FAR_NS
+        """When the node refuses calls if it still stands before an old command, because it lacks a voter's report."""
         self._reports: dict[NodeId, StateReport] = {}
         """The last report of each member. It is dropped when the member connects, because it may have restarted."""
         self._has_new_entry = self._has_new_command = False
@@ -86,6 +100,8 @@ class Environments:
             self._reports[peer] = report
             self._cleared_for = None
             self._review_originals()
+            if self._former.may_reach_further and environment_of(report.program) == self._own:
+                self._former.note(self._former.program, report.former_index)
             if self._is_other(self._environment_at(self._raft.leader_id)):
                 self._replay.suspect_environment()
             if self._is_undecided:
@@ -101,7 +117,7 @@ class Environments:
     def restored(self) -> None:
         """Halt again after the state was replaced, because a restore ends every other kind of halt."""
         if self.is_waiting:
-            self._context.local.halt_reason = WHY_WAITING
+            self._context.local.halt_reason = self.why_waiting
 
     def tick(self) -> None:
         """Repeat the exchange of reports while somebody depends on it, because a report may get lost."""
@@ -109,6 +125,7 @@ class Environments:
             return
         self._review_former()
         self._review_originals()
+        self._review_refusal()
         is_changing = isinstance(role := self._raft.role, Leader) and role.quorum_check is not None
         if self.is_waiting or self._is_undecided or is_changing or self._unreported:
             self._ask_members()
@@ -154,7 +171,8 @@ class Environments:
         if self._lacks_reports:
             return "undecided"
         if not self._has_new_entry:
-            return "execute"  # A replay may run in any environment, because its outcome is verified.
+            # A replay may run in any environment, because its outcome is verified.
+            return "undecided" if self._needs_all_voters(batch) else "execute"
         leader_id = self._raft.leader_id
         if leader_id in self._reports and self._reports[leader_id].mixed_versions:
             return (
@@ -167,6 +185,40 @@ class Environments:
             # applies, so that a command never runs in both environments.
             return "wait" if self._reports[leader_id].applied_index >= batch.first_index else "undecided"
         return "wait" if any(self._has_majority(each, default=of_leader) for each in others) else "execute"
+
+    @property
+    def _absent_voters(self) -> list[NodeId]:
+        state = self._raft.state
+        return sorted(self._voters - state.linked - self._reports.keys() - {state.id})
+
+    def _needs_all_voters(self, batch: Batch) -> bool:
+        """Whether only an absent voter can say if this old batch has been acknowledged with the former versions.
+
+        A machine in memory without snapshots does not ask, because no member could supply the acknowledged effect.
+        """
+        former, local = self._former, self._context.local
+        if not former.may_reach_further or (local.is_in_memory and not local.takes_snapshots):
+            return False
+        is_known = batch.first_index <= former.last_index or better_members(self._reports, batch.first_index)
+        return not is_known and bool(self._absent_voters or self._unreported & self._voters)
+
+    @property
+    def awaits_voters(self) -> bool:
+        return self._refusal_ns < FAR_NS
+
+    def _review_refusal(self) -> None:
+        """Refuse calls with the remedy if a voter stays absent, because they would otherwise only time out."""
+        why = None
+        if self._context.clock.now_ns() >= self._refusal_ns and (absent := self._absent_voters):
+            why = (
+                f"{format_nodes(absent)} {'is' if len(absent) == 1 else 'are'} not connected, and may have acknowledged "
+                f"entry {self._former.last_index + 1:,} with the former Python or SQLite: start {format_nodes(absent)}, "
+                "or start the other nodes with their former versions, or accept that its effect may change with "
+                f"`--accept-replay {self._raft.log.last_index}`"
+            )
+        if bool(why) != bool(self.lack_of_voters):
+            self.lack_of_voters = why
+            self._context.applier.review_release()
 
     def _review_originals(self) -> None:
         """Tell the core which members would go on serving the acknowledged values, so that a change keeps one of them."""
@@ -203,6 +255,11 @@ class Environments:
             self._ask_members()
         self._is_undecided = decision == "undecided"
         self._cleared_for = situation if decision == "execute" else None
+        if decision == "undecided" and not is_new and self._needs_all_voters(batch):
+            self._await_voters(batch)
+        elif self.awaits_voters:
+            self._refusal_ns = FAR_NS
+            self._review_refusal()
         if decision == "wait":
             self._wait()
         elif decision == "execute" and is_new:
@@ -211,6 +268,11 @@ class Environments:
         elif decision == "execute":
             self._note_replay(batch)
         return decision in ("execute", None)
+
+    def _await_voters(self, batch: Batch) -> None:
+        self._refusal_ns = min(self._refusal_ns, self._context.after_timeouts(2))
+        # A restart continues the wait only if the record reaches as far as the saved state.
+        self._former.note(self._former.program, batch.first_index - 1)
 
     def _runs_user_code(self, batch: Batch) -> bool:
         """Whether this batch has commands or a migration, or lets something expire in `pass_time`."""
@@ -222,6 +284,11 @@ class Environments:
 
     def _note_replay(self, batch: Batch) -> None:
         """Make sure that the outcome of this old batch is verified if it may have run in another environment."""
+        former = self._former
+        if former.may_reach_further and better_members(self._reports, batch.first_index):
+            former.note(former.program, self._raft.commit_index)
+        if former.includes(batch.first_index):
+            self._replay.suspect_environment()
         leader = self._reports.get(self._raft.leader_id or 0)
         if leader is not None and self._former.has_other_versions(leader.program):
             self._replay.suspect_environment()
@@ -236,7 +303,7 @@ class Environments:
 
     def _wait(self) -> None:
         self.is_waiting = True
-        self._context.local.halt_reason = WHY_WAITING
+        self._context.local.halt_reason = self.why_waiting
         # The next start may replay the missed commands before it hears from any member, so it needs a record of them.
         for report in self._reports.values():
             self._former.note(report.program, self._raft.log.last_index)
