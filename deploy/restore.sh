@@ -96,7 +96,10 @@ start_first() {
         rm -rf $UPLOADS; ln -sfT $folder /srv/shop; systemctl enable --now web; sync
         $WAIT_UNTIL_LIVE" || fail_with_log "$FIRST"
     wait_while_busy
-    wait_for on "$FIRST" "as-service totora members list --timeout 10" || fail_with_log "$FIRST"
+    wait_for on "$FIRST" "as-service totora members list --timeout 10" || {
+        echo "If a host has failed since it was added, bring it back, or see 'Recover on the hosts' in the guide." >&2
+        fail_with_log "$FIRST"
+    }
     require_fitting_schema "$release" foresee
     migrate "$folder"
     change "$FIRST" totora-resume
@@ -137,7 +140,8 @@ continue_restore() {
     grep -qxF "$FIRST" <<<"$IDS" && has_release "$FIRST" "$release" ||
         fail "this needs host $FIRST with release $release: bring that host back, or run ./upload.sh $release"
     on "$FIRST" "[ -e $data ] || [ -e $restored ]" || fail "host $FIRST has lost the restored data. $again"
-    is_first_serving || return 0
+    # Once its pause has ended, the host has run the migrations of its release, even if it is not ready at the moment.
+    [ -z "$(paused_hosts "$FIRST")" ] || return 0
     running=$(on "$FIRST" "readlink /srv/shop")
     [ "${running##*/}" = "$release" ] ||
         fail "the restored site runs release ${running##*/}: finish the restore with that release, and then deploy"

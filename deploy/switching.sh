@@ -1,8 +1,7 @@
 # How ./deploy.sh and ./switch.sh restart the hosts with the release in the variable release.
 
-# While the file paused is not empty, a script has stopped the node, and has not started it again.
+# While the file paused is not empty, a script has stopped the node, which may not run yet. totora-resume removes the file.
 STOP_NODE='echo stopped >/etc/totora/paused; systemctl stop web'
-START_NODE='[ ! -s /etc/totora/paused ] || : >/etc/totora/paused; systemctl start web'
 
 # Reads the arguments that both scripts take, and sets release.
 read_switch_arguments() {
@@ -31,9 +30,11 @@ require_options_work() {
     echo "The nodes keep running, so changes of environment do not reach them or their web servers."
 }
 
+start_node() { change "$1" "systemctl start web; $WAIT_UNTIL_LIVE || true"; }
+
 # The checks with which both scripts begin.
 begin_switch() {
-    local id
+    local id stopped=
     require_restore_finished
     require_release "$release"
     require_options_work
@@ -45,8 +46,11 @@ begin_switch() {
     find_pause
     # An earlier run may have failed between the stop and the start of all nodes. The checks and the backup need them.
     for id in $PAUSED; do
-        if on "$id" "test -s /etc/totora/paused"; then change "$id" "$START_NODE; $WAIT_UNTIL_LIVE || true"; fi
+        if on "$id" "test -s /etc/totora/paused"; then stopped+=" $id"; fi
     done
+    [ -n "$stopped" ] || return 0
+    configure $stopped # A wrong variable may be the reason why they do not run.
+    at_once start_node $stopped
 }
 
 # -- a paused site ---------------------------------------------------------------------------------
@@ -84,7 +88,7 @@ stop_node() { change "$1" "$STOP_NODE; $link; sync"; }
 # resume_host ID: ends the pause of that host if its node starts. It waits a while for the host, which saves the calls
 # of ssh with which wait_until_ready would poll. The balancer then needs two checks before it uses the host again.
 resume_host() {
-    change "$1" "$START_NODE
+    change "$1" "systemctl start web
         $WAIT_UNTIL_LIVE || { journalctl -u web -n 30; exit 1; }
         totora-resume
         as-service totora health 127.0.0.1:8080 --wait 30 >/dev/null 2>&1 || exit 0

@@ -106,3 +106,10 @@ def test_ctrl_c_names_what_still_runs_and_the_command_that_ends_it(desk, command
         assert (desk.folder / "link-1").read_text() == "1\n"
     finally:
         (desk.folder / "hold").unlink()
+
+
+def test_restore_continues_only_with_its_release_even_if_the_host_is_not_ready(desk):
+    desk.run("echo yes | FAILING='* *members add 3*' ./restore.sh 1 final.db || exit 1", code=1)
+    printed = desk.run("FAILING='1 *totora health*' ./restore.sh 2 final.db", code=1)
+    assert "the restored site runs release 1" in printed
+    assert desk.steps("stop web", "MIGRATE") == []
