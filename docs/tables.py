@@ -83,7 +83,8 @@ def attribute_docstrings(module):
 
 
 def rights_of_a_node():
-    meanings = dict(re.findall(r"^([a-z ]+): (.+)", attribute_docstrings(rights)["Right"], re.MULTILINE))
+    text = attribute_docstrings(rights)["Right"].replace("\n    ", " ")
+    meanings = dict(re.findall(r"^([a-z ]+): (.+)", text, re.MULTILINE))
     yield "right", "the node may"
     for right in get_args(rights.Right):
         yield right, meanings[right]

@@ -6,7 +6,7 @@ import pytest
 
 from tests.machinery import probe
 from totora.sim import Cluster
-from totora.sim.trust_checks import AGREES, DURABLE, IMPLIED, KINDS
+from totora.sim.trust_checks import AGREES, HAS_VERDICT, IMPLIED
 from totora.state.replica.judging.rights import Condition
 
 
@@ -35,6 +35,12 @@ def open_despite_a_cause(node):
     probe.applier(node).gate.restrict(refusal=None, is_held=False)
 
 
+def refuse_after_the_cause(node):
+    entering(Condition.DAMAGED)(node)
+    probe.applier(node).review_release()
+    probe.replica(node).auditor.rights.define(Condition.DAMAGED, lambda: False)
+
+
 def entering(*conditions):
     def enter(node):
         for condition in conditions:
@@ -50,8 +56,8 @@ def entering(*conditions):
         (open_despite_a_cause, f"{AGREES}: node 1 serves calls"),
         (entering(Condition.DAMAGED), f"{AGREES}: node 1 takes calls"),
         (entering(Condition.OUTVOTED), f"{IMPLIED}: node 1 is outvoted"),
-        (entering(Condition.FLAGGED), KINDS),
-        (entering(Condition.REPORTED, Condition.DIFFERING), DURABLE),
+        (refuse_after_the_cause, f"{AGREES}: node 1 refuses calls"),
+        (entering(Condition.REPORTED, Condition.DIFFERING), HAS_VERDICT),
     ],
 )
 def test_broken_invariant_ends_the_run(mistake, words):

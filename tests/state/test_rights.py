@@ -9,7 +9,7 @@ import pytest
 from tests.machinery import probe
 from totora import SqliteMachine, Unavailable, command, query
 from totora.sim import World
-from totora.state.replica.judging.rights import DENIED, Condition, Right, Rights
+from totora.state.replica.judging.rights import ALSO_HOLD, DENIED, Condition, Right, Rights
 
 
 class Numbers(SqliteMachine):
@@ -44,6 +44,15 @@ def test_each_condition_denies_a_right_and_each_right_can_be_denied():
 def test_condition_denies_exactly_the_rights_of_its_row(condition):
     rights = Rights({each: lambda each=each: each is condition for each in Condition})
     assert {right for right in get_args(Right) if rights.why_not(right)} == set(DENIED[condition])
+
+
+@pytest.mark.parametrize("condition", Condition)
+def test_files_are_no_way_around_the_table(condition):
+    """Processes that read the file directly must not see what the node withholds from its callers or its members."""
+    # A node that is unusable or outvoted has the rights of those rows too.
+    denied = {right for each in (condition, *ALSO_HOLD.get(condition, ())) for right in DENIED[each]}
+    assert "read locally" in denied or not denied & {"admit", "answer", "query"}
+    assert "show" in denied or "send" not in denied
 
 
 def test_first_condition_gives_the_reason():
@@ -85,5 +94,5 @@ def test_manual_has_a_row_for_each_right_and_condition(monkeypatch):
     assert len(rows) == 1 + len(Condition)
     assert rows["quarantined"] == (
         "It is outvoted, and has recorded that on disk.",
-        "admit, lead, log, send, supply, migrate, show, read locally",
+        "admit, lead, count, log, send, supply, migrate, show, read locally",
     )

@@ -7,14 +7,14 @@ node answers from a state that may be wrong, or lets calls wait for ever.
 from typing import Final
 
 from ..raft.node.runtime import Runtime
+from ..state.apply.local_machine import LocalMachine
 from ..state.node.applied_machine import AppliedMachine
 from ..state.replica.judging.rights import ALSO_HOLD, Condition
 from ..state.replica.replica import Replica
 
 AGREES: Final = "the gate for calls agrees with the table of rights"
 IMPLIED: Final = "a condition comes with those that `ALSO_HOLD` lists"
-KINDS: Final = "only a state in memory is in doubt, and only data on disk is flagged"
-DURABLE: Final = "a node that serves a mismatch has recorded it"
+HAS_VERDICT: Final = "a node that serves a mismatch has that verdict, which outlasts a restart"
 
 
 def check_trust(runtime: Runtime) -> None:
@@ -34,6 +34,12 @@ def _check_gate(replica: Replica) -> None:
     assert gate.refusal is not None or auditor.may("admit"), (
         f"{AGREES}: node {id} takes calls, but may not admit"
     )
+    # Replicated objects can also be unusable because of their release, which the table learns from the gate.
+    if (
+        gate.unusable is not None
+        and type(replica.context.local).review_usability is LocalMachine.review_usability
+    ):
+        assert gate.why_unusable() is not None, f"{AGREES}: node {id} refuses calls, but may admit"
 
 
 def _check_conditions(replica: Replica) -> None:
@@ -42,5 +48,4 @@ def _check_conditions(replica: Replica) -> None:
         assert not is_in(condition) or all(map(is_in, others)), (
             f"{IMPLIED}: node {context.raft.id} is {condition}"
         )
-    assert not is_in(Condition.FLAGGED if context.local.is_in_memory else Condition.DOUBTED), KINDS
-    assert not is_in(Condition.REPORTED) or context.verdicts.mismatch is not None, DURABLE
+    assert not is_in(Condition.REPORTED) or context.verdicts.mismatch is not None, HAS_VERDICT

@@ -93,7 +93,7 @@ class ExecutedBatches:
         run = self._run
         read = local.reader().read
         apply = self._apply_unless_skipped if self._skipped else local.start_command
-        if progress.is_unusable:
+        if progress.lacks_effects:
             apply = _leave_out
         awake_ns = self._clock.awake_ns
         until_ns = progress.until_ns

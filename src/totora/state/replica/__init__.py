@@ -24,10 +24,10 @@ A *replica* is the whole state of one node. Its *origin* is the saved state with
 - The *keeper* is the worker thread that writes snapshots, checkpoints and the audit file.
 
 These words describe a state that may be wrong. Here, in `state.stored` and in `sqlite.methods`, each has only this
-meaning. `judging.rights` has a condition for each, and says what a node may do in it.
+meaning. `judging.rights` says what a node may do with such a state.
 
 - *unchecked*: a replay whose outcome is not compared yet.
-- *unconfirmed*: a replay or a copy that no evidence shows to be right or wrong. There are two kinds:
+- *unconfirmed*: a replay or a copy that no evidence shows to be right or wrong. If the node serves it, it is one of these:
 
   - *doubted*: the state is in memory, and an edited program has replayed it. Its *doubt* is the first such command.
   - *flagged*: the data is on disk. Its *replay flag* is the first such command.

@@ -70,7 +70,7 @@ class ObjectsApplier(Applier):
         batches: Batches = self._executed
         if batch.kind == Kind.EFFECTS or self._effects.is_waiting:
             batches = self._pair_with_effects(batch)
-            if self._effects.ranges and not self.progress.is_unusable:
+            if self._effects.ranges and not self.progress.lacks_effects:
                 self._advance(InSteps(self._take_ranges(batch), BETWEEN_BATCHES))
                 return 1
         if batch.kind == Kind.EFFECTS:

@@ -85,7 +85,7 @@ class RecordedBatches:
             if not isinstance(entry, Effects):
                 if (rest := self._executed.apply((entry,))) is not None:
                     return rest
-            elif progress.is_unusable:
+            elif progress.lacks_effects:
                 progress.outcomes.append(None)
             else:
                 # An entry with effects cannot be skipped, because later effects depend on it.
