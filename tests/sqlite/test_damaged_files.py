@@ -20,6 +20,8 @@ SETS = [set(each) for count in IDS for each in combinations(IDS, count)]
 @pytest.fixture
 def fail_checks(monkeypatch):
     """Give a function that lets the checks of some nodes fail at the same time."""
+    # The real sentence names a temporary folder, so `make same-behaviour` would find a difference in each run.
+    monkeypatch.setattr(damage.DamageCheck, "_sentence", lambda _, found: f"its file is damaged ({found})")
 
     async def fail(world, ids):
         with monkeypatch.context() as patch:
