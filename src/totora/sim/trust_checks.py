@@ -1,4 +1,4 @@
-"""Checks the invariants of the code that decides whether a node may trust its data, after each step of a node.
+"""Checks the invariants of the code that decides whether a node may trust its data, between the steps of a node.
 
 Many places change the conditions of a node, and each must then bring its `CallGate` up to date. If one forgets that, the
 node answers from a state that may be wrong, or lets calls wait for ever.
@@ -16,14 +16,18 @@ AGREES: Final = "the gate for calls agrees with the table of rights"
 IMPLIED: Final = "a condition comes with those that `ALSO_HOLD` lists"
 HAS_VERDICT: Final = "a node that serves a mismatch has that verdict, which outlasts a restart"
 
+CONDITIONS_EVERY: Final = 8
+"""After how many steps the conditions are checked again. A check after each step made simulations a fifth slower."""
 
-def check_trust(runtime: Runtime) -> None:
+
+def check_trust(runtime: Runtime, step_count: int) -> None:
     """Check a running node between two of its steps. Raises AssertionError if it has broken an invariant."""
     if not isinstance(state := runtime.state, AppliedMachine):
         return
     replica = state.machine.replica
     _check_gate(replica)
-    _check_conditions(replica)
+    if step_count % CONDITIONS_EVERY == 0:
+        _check_conditions(replica)
 
 
 def _check_gate(replica: Replica) -> None:
