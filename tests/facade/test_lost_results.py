@@ -51,7 +51,7 @@ def outcome(case):
 
 @pytest.fixture(autouse=True)
 def small_messages(monkeypatch):
-    monkeypatch.setattr(results.encode_for_client, "__defaults__", (10_000,))
+    monkeypatch.setattr(results, "RESULTS_BYTES_MAX", 10_000)
 
 
 class InMemory:

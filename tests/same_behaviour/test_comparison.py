@@ -12,11 +12,20 @@ SCENARIO = "tests/same_behaviour/test_comparison.py::test_cluster_survives_the_l
 MOVED_TIMEOUT = "election_max_s: float = 2.0\n", "election_max_s: float = 2.001\n"
 
 
+@pytest.fixture(autouse=True)
+def temporary_files(monkeypatch, tmp_path_factory):
+    """The pytest that a comparison starts keeps its temporary folders."""
+    monkeypatch.setenv("TMPDIR", str(tmp_path_factory.mktemp("inner")))
+
+
 def test_cluster_survives_the_loss_of_its_leader():
     """This is the scenario of the other tests."""
     with Cluster(3, seed=1) as cluster:
         cluster.start().propose("a")
-        cluster.kill(cluster.leader())
+        # The followers notice a partition only by their election timeout.
+        former = cluster.leader()
+        cluster.partition([former]).advance(5)
+        cluster.kill(former)
         cluster.propose("b")
         assert cluster.values(cluster.leader()) == ["a", "b"]
 
