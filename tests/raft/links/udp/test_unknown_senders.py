@@ -222,7 +222,7 @@ def test_fuzz_with_valid_checksum_and_member_id() -> None:
 @pytest.mark.parametrize(
     ("fields", "code", "says"),
     [
-        ({"version_min": 2, "version_max": 9}, "version", "upgrade the older one"),
+        ({"version_min": 9, "version_max": 9}, "version", "upgrade the older one"),
         ({"version_min": 0, "version_max": 0}, "version", "upgrade the older one"),
         ({"cluster_id": OTHER}, "cluster", "two clusters share an address"),
         ({"cluster_id": None, "list_hash": hash_of_list([1, 3])}, "list", "give all the same nodes"),
