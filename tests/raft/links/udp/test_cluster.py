@@ -254,7 +254,7 @@ def test_datagrams_are_human_readable() -> None:
     datagrams = [json.loads(data) for data in faults.passed]
     for words in datagrams:
         assert next(iter(words)) == "checksum"
-        assert words["totora"] == [1, 1]
+        assert words["totora"] == [1, 2]
         assert {words["from"], words["to"]} < {1, 2, 3}
     by_type: dict[str, dict[str, Any]] = {}
     for words in datagrams:
