@@ -19,6 +19,7 @@ from totora.objects import Dict, Set
 from totora.schema.json_scalars import parse
 from totora.schema.json_values import JsonForm
 from totora.schema.models import encode
+from totora.schema.record_code import RecordCode
 
 
 @dataclass(frozen=True)
@@ -161,10 +162,13 @@ def rotating():
 
 
 @pytest.mark.slow
-def test_unedited_export_changes_nothing_if_each_decoding_changes_the_value(tmp_path):
+def test_unedited_export_changes_nothing_if_each_decoding_changes_the_value(tmp_path, monkeypatch):
     with running(rotating) as cluster:
-        cluster.objects[0].put.wait("a", Rotating([0.1, 0.2, 3], Cat(), {}))
-        cluster.objects[1].add.wait(Growing("a"))
+        with monkeypatch.context() as patch:
+            # A sender refuses such records, but stored data may have them, because release 0.19.0 did not.
+            patch.setattr(RecordCode, "overwritten", lambda *_: None)
+            cluster.objects[0].put.wait("a", Rotating([0.1, 0.2, 3], Cat(), {}))
+            cluster.objects[1].add.wait(Growing("a"))
         cluster.run("export", tmp_path / "file")
         assert cluster.run("import", tmp_path / "file").stdout.startswith("added 0, changed 0;")
 
