@@ -23,6 +23,7 @@ from totora import (
     append_request,
     index_range,
 )
+from totora.raft.session.channel import REQUESTS_MAX
 from totora.raft.system import disk
 
 _SYNC: Final = disk._sync
@@ -140,7 +141,7 @@ def test_failure_wakes_all_waiters(pair: tuple[Requests[str], Responses[str]], s
             syncs.failing = True
             while not channel_of(requests).full:
                 requests.send(append_request(["a"]))
-            count = channel_of(requests)._requests_max
+            count = REQUESTS_MAX
             # A range holds the rest back, so that there is no room before the end.
             senders = [others.submit(requests.send, append_request(["late"])) for _ in range(2)]
             senders.append(others.submit(run, requests.send_async(append_request(["late"]))))
