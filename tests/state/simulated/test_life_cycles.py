@@ -202,7 +202,11 @@ In the hardest cases, the leader is damaged, and no good member is to spare.
 
 @pytest.mark.parametrize(
     ("machine", "step", "is_hardest", "seed"),
-    [(*case, seed) for seed, case in enumerate(DAMAGES)],
+    [
+        *((*case, seed) for seed, case in enumerate(DAMAGES)),
+        # With this seed, two damaged holders face a good majority.
+        (InMemory, restart_good_followers, True, 102),
+    ],
 )
 def test_random_runs_keep_good_states(machine, step, is_hardest, seed, monkeypatch):
     hardest_size = 5 if step is restart_good_followers else 3
