@@ -18,6 +18,14 @@ def test_random_overload_with_faults(seed):
     assert any(isinstance(error, Overloaded) for error in cluster.errors.values())
 
 
+@pytest.mark.release
+@pytest.mark.xfail(
+    strict=True, raises=AssertionError, reason="the known fault that `raft.session.overload` describes"
+)
+def test_three_senders_recover_from_a_long_backlog():
+    FloodedCluster(659_867_132).run()
+
+
 def test_run_notices_senders_that_hold_nothing(monkeypatch):
     monkeypatch.setattr(Overload, "committed", lambda *_: None)
     monkeypatch.setattr(flood, "RECOVERS_S", 10)
