@@ -219,7 +219,9 @@ def test_release_may_drop_only_a_field_whose_column_is_optional(migrated, pause,
 def test_column_that_python_may_drop_is_no_reason_to_refuse_a_pause(migrated):
     migrated.upload(['SeparateDatabaseAndState([RunPython(RunPython.noop)], [RemoveField("Item", "total")])'])
     (migrated.folder / "2/shop/models.py").write_text(MODELS.replace("    total =", "    # total ="))
-    migrated.call("IDS=1 PAUSE=1 require_pause_for_breaking_migrations 2")
+    assert "shop_item.total" not in migrated.call(
+        "IDS=1 PAUSE=1 require_pause_for_breaking_migrations 2", code=0
+    )
 
 
 def test_release_is_refused_only_while_a_later_migration_has_broken_it(tmp_path):
