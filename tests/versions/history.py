@@ -109,8 +109,7 @@ class History:
         for _ in range(REMEDIES_MAX if site.kind.has_apply else 1):
             refusals = " ".join(site.refusals)
             if indexes := re.findall(r"accept[-_]replay[ =](\d+)", refusals):
-                # A node with `apply` refuses by ending its process.
-                if site.up == site.members and not site.kind.has_apply:
+                if site.up == site.members:  # A single node with `apply` refuses by ending its process.
                     await site.require_lasting_leader(6)
                 accepts = has_lost_host or self._rng.random() < 0.3
                 await (self._accept(max(map(int, indexes))) if accepts else self._go_back())

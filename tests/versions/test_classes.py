@@ -86,6 +86,8 @@ def test_past_point_needs_the_option_only_for_commands(monkeypatch, tmp_path, ex
     installed.of_tools = NEW_PYTHON
     restore = "restore", str(backup), "--id=1", f"--data={tmp_path / 'new'}"
     export = "export", f"--data={backup}", f"--objects={__name__}:Till"
+    shown = invoke("state", *export[1:], f"--at={index}")
+    assert (shown.exit_code, "computed values may differ" in shown.stderr) == (0, is_refused)
     for words in restore, export:
         result = invoke(*words, f"--at={index}")
         assert (result.exit_code != 0, "--accept-replay" in result.stderr) == (is_refused, is_refused)

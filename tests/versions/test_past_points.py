@@ -85,3 +85,25 @@ def test_restore_of_a_past_point(back_up, tmp_path, pause_s, kind, versions, is_
         assert not (tmp_path / "new").exists()
         words += (f"--accept-replay={index}",)
     assert invoke(*words).exit_code == 0
+
+
+@pytest.mark.parametrize("kind", [DISK, MEMORY], ids=lambda kind: kind.name)
+def test_point_after_an_upgrade_needs_only_the_new_versions(monkeypatch, tmp_path, kind):
+    async def run(_):
+        for versions in OLD, NEW_PYTHON:
+            await site.end(site.up)
+            await site.start(1, versions)
+            await site.sleep(2)
+            assert await site.write()
+        index = site.hosts[1].raft.commit_index
+        assert await site.write()
+        return index, await take_backup(site)
+
+    world = World(1, size=1, machine=kind.machine)
+    site = Site(world, Installed(monkeypatch, world), kind, pause_s=None)
+    index, backup = world.run(run)
+    (path := tmp_path / "backup").write_bytes(backup.content)
+    words = "restore", str(path), "--id=1", f"--data={tmp_path / 'new'}", f"--at={index}"
+    assert "--accept-replay" in invoke(*words).stderr
+    site.installed.of_tools = NEW_PYTHON
+    assert invoke(*words).exit_code == 0

@@ -9,9 +9,10 @@ from dataclasses import replace
 import pytest
 
 from tests.machinery import probe
+from tests.state.stored.ledgers import Ledger
 from tests.versions.backups import take_backup
 from tests.versions.hosts import NEW, NEW_PYTHON, NEW_SQLITE, OLD, PATCHED_SQLITE, Installed
-from tests.versions.kinds import KINDS, InMemory
+from tests.versions.kinds import KINDS, InMemory, OnDisk
 from tests.versions.site import RECOVERY_S, Site
 from totora import (
     ChangeFailed,
@@ -22,12 +23,15 @@ from totora import (
     Settings,
     SnapshotFailed,
     Unavailable,
+    Wanted,
 )
 from totora.offline.backup import open_backup
+from totora.raft.session.engine import Engine
 from totora.raft.system.disk import RealDisk
 from totora.sim import World
 from totora.sim.world import SEGMENT_BYTES
 from totora.state.fingerprint import environment
+from totora.state.replica.judging.member_environments import MemberEnvironments
 
 pytestmark = pytest.mark.slow
 
@@ -50,7 +54,7 @@ def play(monkeypatch):
             await scenario(site)
 
         settings = Settings(heartbeat_s=0.4, segment_bytes=SEGMENT_BYTES, **settings)
-        world = World(1, size=3, machine=kind.machine, settings=settings)
+        world = World(1, size=3, joiners=1, machine=kind.machine, settings=settings)
         site = Site(world, Installed(monkeypatch, world), kind, pause_s=0.5)
         world.run(run)
 
@@ -159,10 +163,15 @@ def test_leader_of_the_minority_waits_and_hands_over(play, kind, upgraded, leade
 
 
 @both_kinds
-def test_majority_waits_if_its_leader_has_executed_the_command(play, kind):
+def test_majority_waits_if_its_leader_names_no_environment(play, kind):
     async def scenario(site):
-        # Like a node of release 0.19.0, the leader executes every command.
-        probe.replica(site.hosts[3].running).context.applier.admits = lambda _: True
+        # Like a node of release 0.19.0, the leader of the next term names no environment and executes every command.
+        replica = probe.replica(site.hosts[3].running)
+        replica.context.applier.admits = lambda _: True
+        replica.auditor.environments._members.review_choice = lambda **_: None
+        replica.context.engine.note_environment(0)
+        await lead(site, 1)
+        await lead(site, 3)
         for id in 1, 2:
             await restart(site, id, NEW)
         await lead(site, 3)
@@ -269,16 +278,13 @@ def test_crash_of_all_nodes_needs_the_former_versions_or_an_option(play, kind, r
             host.lose_power(fate="lost")
         await site.start_members(lambda _: NEW)
         assert not await site.serves(15)
-        index = max(map(int, re.findall(r"accept_replay=(\d+)", " ".join(await endings(site)))))
+        assert site.up == [1, 2, 3], "a member with the former versions could still come and supply its state"
+        index = max(map(int, re.findall(r"accept-replay (\d+)", " ".join(site.refusals))))
         await site.end(site.up)
         if remedy == "accept_replay":
             site.world.settings, site.acknowledged = replace(site.world.settings, accept_replay=index), {}
         await site.start_members(lambda _: NEW if remedy == "accept_replay" else OLD)
         await require_full_service(site)
-
-    async def endings(site):
-        await site.sleep(8)
-        return [str(await host.running.stopped()) for host in site.hosts.values() if not host.up]
 
     play(kind, scenario)
 
@@ -390,6 +396,65 @@ def test_change_that_leaves_only_waiting_voters_is_refused_with_the_remedy(play,
         await site.require_service()
 
     play(kind, scenario)
+
+
+class WithoutSnapshots(Ledger):
+    def apply(self, command: int, index: int) -> None:
+        self.db.execute("INSERT INTO rows VALUES (?, ?, 7)", (index, command))
+
+    def query(self, query: None) -> dict[int, int]:
+        return {key: amount for _, key, amount in self.rows()}
+
+
+def test_new_member_that_cannot_copy_the_old_commands_executes_them_if_that_is_accepted(play):
+    async def scenario(site):
+        await restart_together(site)
+        await site.start(4, NEW)
+        await (await site.leader()).running.members.change([Wanted(4, *site.hosts[4].address, False)], [])
+        await site.sleep(8)
+        assert not await site.answers(4)
+        index = int(re.search(r"has no snapshots.*accept-replay (\d+)", site.refusals[-1])[1])
+        site.world.settings = replace(site.world.settings, accept_replay=index)
+        await restart(site, 4, NEW)
+        await site.sleep(20)
+        assert await site.answers(4), site.refusals[-1]
+
+    play(DISK._replace(machine=WithoutSnapshots), scenario)
+
+
+def test_new_member_learns_the_environment_of_the_terms_that_name_none(play, monkeypatch):
+    async def scenario(site):
+        await site.end(site.members)
+        earlier_release.undo()
+        await site.start_members(lambda _: NEW)
+        await site.start(4, NEW)
+        await (await site.leader()).running.members.change([Wanted(4, *site.hosts[4].address, False)], [])
+        site.learners.add(4)
+        await site.sleep(8)
+        assert probe.replica(site.hosts[4].running).context.progress.replayed_index == 0
+        await require_full_service(site)
+
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr(Engine, "note_environment", lambda *_: None)
+        earlier_release.setattr(MemberEnvironments, "review_choice", lambda *_, **__: None)
+        play(MEMORY, scenario)
+
+
+def test_machine_that_moves_from_memory_to_sqlite_executes_its_old_commands(play):
+    class Unsaved:
+        __init__, apply, query = InMemory.__init__, InMemory.apply, InMemory.query
+
+    class Moved(OnDisk):
+        def apply(self, command: int) -> None:
+            self.db.execute("INSERT INTO amounts VALUES (?, ?)", (command, environment.python_minor()))
+
+    async def scenario(site):
+        await site.end(site.members)
+        site.world.machine = Moved
+        await site.start_members()
+        await site.require_service()
+
+    play(MEMORY._replace(machine=Unsaved), scenario)
 
 
 # -- writes that an operator cannot stop

@@ -1,16 +1,20 @@
 """Finds out whether old commands, which a tool must execute again, have run with another Python or SQLite.
 
-Commands do not name those versions, but the leader's checksum entries do. A term has one leader, so an entry names the
-versions of the commands in its own term. If a term has none after its last commands, the entries on both sides count.
+The log names those versions (`raft.core.environments`). In the terms of release 0.19.0, only the leader's checksum
+entries do. A term has one leader, so such an entry names the versions of the commands in its own term. If a term has
+none after its last commands, the entries on both sides count.
 """
 
 from collections.abc import Callable, Iterator
+from functools import cache
 from pathlib import Path
 
 from ..raft.core.batch import Kind
+from ..raft.core.environments import change_for
 from ..state.apply.checksum_entries import checksum_entry_in
 from ..state.fingerprint.environment import describe_change_here
 from ..types import LogIndex, Term
+from ..version_numbers import program_of
 from .past import Past, open_past
 
 
@@ -33,20 +37,28 @@ def describe_other_versions(
 
 def _programs_of_commands(past: Past, first_index: LogIndex, last_index: LogIndex) -> Iterator[int]:
     """Yield the fingerprints of the programs that may have executed the commands of this range. 0 stands for unknown."""
-    previous_program = 0
-    pending_term: Term | None = (
-        None  # The term of the first commands that no checksum entry has followed yet.
-    )
+    previous_program, read_changes = 0, cache(past.environments)
+    # This is the term of the first commands without a named environment that no checksum entry has followed yet.
+    pending_term: Term | None = None
     effects_term: Term | None = None
+    version = 0
     for batch in past.batches(past.first_index, past.last_index):
         if batch.first_index > last_index and pending_term is None:
             return
+        is_in_range = batch.last_index >= first_index and batch.first_index <= last_index
+        if is_in_range and program_of(batch.machine_version) > version:
+            yield change_for(read_changes(), batch.first_index).environment  # A migration may run here.
+        version = max(version, program_of(batch.machine_version))
         if batch.kind == Kind.EFFECTS:
             # This leader has executed the commands alone and logged their effects, so they will not run again.
             effects_term = batch.term
         elif batch.kind == Kind.ENTRIES:
-            if pending_term is None and batch.last_index >= first_index and batch.term != effects_term:
-                pending_term = batch.term
+            if not is_in_range or batch.term == effects_term:
+                continue
+            if named := change_for(read_changes(), batch.first_index).environment:
+                yield named
+            else:
+                pending_term = pending_term or batch.term
         elif (entry := checksum_entry_in(batch)) is not None and entry.program:
             if pending_term is not None:
                 yield from (

@@ -22,6 +22,7 @@ from ..ports import Disk
 from ..raft.core.batch import Batch, Kind, join_payloads
 from ..raft.core.configuration import REMOVED_MAX, Configuration, Member
 from ..raft.core.effects import Base, HardState, Persist
+from ..raft.core.environments import ANY, Note, encode_configuration, note_in
 from ..raft.core.skipping import resume_index, skip
 from ..raft.core.summary import LogSummary, Snapshot
 from ..raft.storage.audit import AuditFile
@@ -46,12 +47,14 @@ class RestorePlan:
     account: the part of the backup that is restored.
     engine: the build of SQLite that may compute the values which the backup lacks, or empty if it has no saved rows.
         The node refuses to compute them with another build.
+    accepts_replay: the node may execute the old commands with another Python or SQLite than they have run with.
     """
 
     account: BackupContents
     node_id: NodeId
     address: Address
     engine: str = ""
+    accepts_replay: bool = False
 
 
 def plan(
@@ -202,8 +205,9 @@ def _fill(
     founders = Configuration((Member(wanted.node_id, host, port),), frozenset((wanted.node_id,)))
     with _new_log(disk, random, store_id, founders, segment_bytes) as log:
         _write_log(log, batches, base, single_member)
+        note = Note(ANY, since_index=1) if wanted.accepts_replay else None
         first_batches = initial_batches(
-            single_member, details.term + 1, details.index, wanted.account.summary, now_ns
+            single_member, details.term + 1, details.index, wanted.account.summary, now_ns, note
         )
         # The entries are durable on the only voter, so they are committed.
         hard_state = HardState(details.term + 1, wanted.node_id)
@@ -239,16 +243,23 @@ def _single_member(configuration: Configuration, single_member: Member, cluster_
 
 
 def initial_batches(
-    single_member: Configuration, term: Term, last_index: LogIndex, summary: LogSummary, now_ns: int
+    single_member: Configuration,
+    term: Term,
+    last_index: LogIndex,
+    summary: LogSummary,
+    now_ns: int,
+    note: Note | None = None,
 ) -> tuple[Batch, ...]:
     """Build the batches that follow a restored log: the configuration of the new cluster, then the skipped indexes.
 
     summary: the summary of the copy. Its version and its feature level stay in force, so that the state does not
         change.
+    note: changes the environment of the old commands.
 
     If a crash leaves only some of them, the configuration is the first, so the log belongs to the new cluster.
     """
-    version, rules, body = summary.machine_version, summary.rules, join_payloads([single_member.encode()])
+    version, rules = summary.machine_version, summary.rules
+    body = join_payloads([encode_configuration(single_member, note)])
     first = Batch.build(
         Kind.CONFIGURATION, term, last_index + 1, 1, body, machine_version=version, rules=rules
     )
@@ -297,7 +308,7 @@ def _write_log(
     size_bytes = 0
     for batch in batches:
         if batch.kind == Kind.CONFIGURATION:
-            batch = batch.with_payloads([single_member.encode()])
+            batch = batch.with_payloads([encode_configuration(single_member, note_in(batch))])
         group.append(batch)
         size_bytes += len(batch.data)
         if size_bytes >= GROUP_BYTES:

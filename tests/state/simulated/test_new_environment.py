@@ -96,9 +96,8 @@ def upgrade(cluster, change, monkeypatch, *, amount, stop):
     """Acknowledge commands before and after a checkpoint, and stop all nodes for the change. Returns the last result."""
     monkeypatch.setattr(environment, "python_minor", lambda: 11)
     with_versions = environment._with_versions
-    if (
-        change == "an unknown Python"
-    ):  # Releases before 0.19.0 have stored a fingerprint without any versions.
+    if change == "an unknown Python":
+        # Releases before 0.19.0 have stored a fingerprint without any versions.
         monkeypatch.setattr(environment, "_with_versions", lambda source, _: source)
     cluster.start().apply(amount)
     cluster.advance(10)

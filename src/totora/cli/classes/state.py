@@ -19,7 +19,7 @@ from ..support.built_in import service_name
 from ..support.cluster_copy import copy_of_cluster
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
-from ..support.points import NO_SOURCE, point_option, source_option, source_with
+from ..support.points import NO_SOURCE, point_option, source_option, source_with, warn_of_other_versions
 from ..support.text import escape, to_json
 from ..support.user_code import import_objects, objects_option
 from .inspection.attributes import AttributeReader, View
@@ -76,6 +76,8 @@ def state(
             reached = execute_for_key(
                 path, whole, index, partial(_key_in, WantedKey(key), owners, attributes)
             )
+        if index is not None:
+            warn_of_other_versions(path, reached)
     views = _views(whole, owners, attributes, key)
     if key is not None and not views:
         raise Failed(f"nothing has the key {key!r} after entry {reached:,}")

@@ -16,6 +16,7 @@ from ...class_names import encoded_as
 from ...types import LogIndex, Term
 from .batch import BYTE_MAX, Batch, Kind, LogClock
 from .configuration import Configuration
+from .environments import Changes, changes_after
 
 SESSIONS_MAX: Final = 4_096
 """The maximum number of sessions. If there are more, the one that has not appended for the longest time is deleted."""
@@ -281,6 +282,12 @@ class _EncodedWithRules(_Encoded, array_like=True):
     rules: int = 0
 
 
+class _EncodedWithEnvironments(_EncodedWithRules, array_like=True):
+    """An encoded summary of a log that names environments. Any other log has the same bytes as in release 0.19.0."""
+
+    environments: Changes = ()
+
+
 class LogSummary:
     """What a log implies at its end: its members, sessions, size, age and versions.
 
@@ -294,6 +301,7 @@ class LogSummary:
     clock: computes the age of the log.
     machine_version: the version of the state machine in force, see `versions`.
     rules: the feature level of the last batch.
+    environments: which Python and SQLite may execute which commands, see `environments`.
     """
 
     def __init__(self, configuration: Configuration) -> None:
@@ -306,6 +314,7 @@ class LogSummary:
         self.log_bytes = 0
         self.clock = LogClock()
         self.machine_version = self.rules = 0
+        self.environments: Changes = ()
         self._undo: deque[_Undo] = deque()
 
     def __repr__(self) -> str:
@@ -359,7 +368,9 @@ class LogSummary:
             self.last_user_index, self.last_user_term = batch.last_index, batch.term
             undo.dropped = self.sessions.append(batch, age_ns)
             undo.session_age_ns, undo.forgotten = self.sessions.former_age_ns, self.sessions.forgotten
-        elif batch.kind == Kind.CONFIGURATION:
+            return
+        self.environments = changes_after(self.environments, batch, begins_term=batch.term != undo.time_term)
+        if batch.kind == Kind.CONFIGURATION:
             self.configuration = Configuration.decode(batch.payloads()[0])
             self.configurations.append((batch.first_index, self.configuration))
             self.generation += 1
@@ -381,6 +392,7 @@ class LogSummary:
                 self.generation += 1
                 self.configuration = self.configurations[-1][1]
         self.sessions.sort()
+        self.environments = tuple(each for each in self.environments if each.note_index <= index)
 
     def settle(self, commit_index: LogIndex) -> None:
         """Record that everything up to `commit_index` is committed, and cannot be reverted."""
@@ -432,6 +444,7 @@ class LogSummary:
         copied.sessions = self.sessions.copy()
         copied.log_bytes, copied.clock = self.log_bytes, self.clock.copy()
         copied.machine_version, copied.rules = self.machine_version, self.rules
+        copied.environments = self.environments
         copied._undo = deque(self._undo)
         return copied
 
@@ -455,9 +468,12 @@ class LogSummary:
             self.clock.term,
             self.machine_version,
         )
-        if self.rules:
+        if self.rules or self.environments:
             encoded = _EncodedWithRules(*msgspec.structs.astuple(encoded))
             encoded.rules = self.rules
+        if self.environments:
+            encoded = _EncodedWithEnvironments(*msgspec.structs.astuple(encoded))
+            encoded.environments = self.environments
         return _ENCODER.encode(encoded)
 
     @classmethod
@@ -480,6 +496,7 @@ class LogSummary:
         summary.clock = LogClock(encoded.time_term, encoded.time_ns, encoded.age_ns)
         # Keep only the low byte of the feature level, because earlier releases store `Batch.versions_ahead` above it.
         summary.machine_version, summary.rules = encoded.machine_version, encoded.rules & BYTE_MAX
+        summary.environments = encoded.environments
         return summary
 
 
@@ -497,5 +514,5 @@ def time_in(summary: bytes) -> int:
 
 
 _ENCODER = msgspec.msgpack.Encoder(order="deterministic")
-_DECODER = msgspec.msgpack.Decoder(_EncodedWithRules)
+_DECODER = msgspec.msgpack.Decoder(_EncodedWithEnvironments)
 _SESSION_DECODER = msgspec.msgpack.Decoder(tuple[int, list[Run]])

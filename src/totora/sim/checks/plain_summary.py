@@ -12,6 +12,7 @@ from typing import NamedTuple
 from ...raft.core import summary as core
 from ...raft.core.batch import Batch, Kind
 from ...raft.core.configuration import Configuration
+from ...raft.core.environments import Changes, changes_after
 from ...types import LogIndex, Term
 
 
@@ -42,6 +43,7 @@ class PlainSummary(NamedTuple):
     rules: int = 0
     horizon: LogIndex = 0
     sessions: tuple[_Session, ...] = ()
+    environments: Changes = ()
 
     @staticmethod
     def of(summary: core.LogSummary) -> PlainSummary:
@@ -57,6 +59,7 @@ class PlainSummary(NamedTuple):
             summary.rules,
             summary.sessions.horizon,
             tuple(_Session(each.number, tuple(each.runs), each.age_ns) for each in summary.sessions),
+            summary.environments,
         )
 
     @staticmethod
@@ -75,6 +78,7 @@ class PlainSummary(NamedTuple):
             age_ns=self.age_ns + time_ns - since_ns,
             machine_version=max(self.machine_version, batch.machine_version),
             rules=batch.rules,
+            environments=changes_after(self.environments, batch, begins_term=batch.term != self.term),
         )
         if batch.kind == Kind.CONFIGURATION:
             configuration = Configuration.decode(batch.payloads()[0])
