@@ -8,7 +8,7 @@ from tests.versions.history import play
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("seed", [*range(16), 19, 91, 95, 102, 110, 119, 139, 334, 382])
+@pytest.mark.parametrize("seed", [*range(16), 19, 91, 95, 102, 110, 119, 139, 334, 382, 397])
 def test_no_rule_is_broken(seed):
     play(seed)
 

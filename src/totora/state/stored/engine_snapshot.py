@@ -1,6 +1,7 @@
 """`EngineSnapshot`: takes a snapshot at the first start of a `SqliteMachine` with another SQLite or processor.
 
 A rebuild repeats the entries after the last snapshot. Only the SQLite that has applied them is sure to give the same rows.
+So a single node also takes a snapshot after it has moved to a host with another SQLite.
 """
 
 from functools import partial
@@ -17,7 +18,7 @@ class EngineSnapshot:
     """Takes a snapshot after a change of SQLite, and records that in `Audit.snapshot_engine`."""
 
     def __init__(self, context: Context, data: StoredData, auditor: StoredAuditor) -> None:
-        self._context, self._audit = context, auditor.audit
+        self._context, self._auditor, self._audit = context, auditor, auditor.audit
         self._engine: Final = data.engine if data.has_own_file else ""
         self._last_index = context.raft.log.last_index
         """The former SQLite may have applied the entries up to this one."""
@@ -34,6 +35,8 @@ class EngineSnapshot:
 
     def tick(self) -> None:
         context = self._context
+        if self._auditor.has_unsaved_original:
+            self._snapshot.request()
         if self._audit.snapshot_engine == self._engine:
             return
         # The log may have become shorter, because a new leader can remove entries that were not committed.

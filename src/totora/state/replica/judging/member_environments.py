@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from ....raft.core.environments import Note, last_environment
+from ....raft.core.environments import UNNAMED, Note, last_environment
 from ....raft.core.messages import StateReport
 from ....types import NodeId
 from ...fingerprint.environment import agree, environment_of
@@ -61,7 +61,8 @@ class MemberEnvironments:
         if last_environment(self._logged.changes) and any(map(configuration.is_voter, self.unreported)):
             chosen = in_force  # The missing report may be that of the only voter with this environment.
         engine.note_environment(chosen)
-        if raft.role_name == "leader" and chosen != last_environment(self._logged.changes):
+        # A leader's term has no note only if the settings allow no batch of that size, so another attempt is useless.
+        if raft.role_name == "leader" and last_environment(self._logged.changes) not in (chosen, UNNAMED):
             engine.keep_time(Note(chosen).encode())
 
     def review_originals(self) -> None:

@@ -3,7 +3,8 @@
 from collections.abc import Callable
 from typing import Final
 
-from ....raft.system.worker import ignore
+from ....errors import RaftError
+from ....raft.core.summary import Snapshot
 from ..context import Context
 
 RETRY_NS: Final = 3_600_000_000_000
@@ -21,9 +22,13 @@ class OwnSnapshot:
         self._next_ns = 0
 
     def request(self) -> None:
-        """Begin a snapshot unless one has begun lately. Call this regularly until the snapshot exists."""
+        """Begin a snapshot unless one is running or has failed lately. Call this regularly until the snapshot exists."""
         context, now = self._context, self._context.clock.now_ns()
         is_busy = context.saver.is_busy or context.progress.is_restoring
         if now >= self._next_ns and context.local.halt_reason is None and self._may_save() and not is_busy:
             self._next_ns = now + RETRY_NS
-            context.engine.snapshot(self._next_ns, ignore)
+            context.engine.snapshot(self._next_ns, self._ended)
+
+    def _ended(self, outcome: Snapshot | RaftError) -> None:
+        if isinstance(outcome, Snapshot):
+            self._next_ns = 0
