@@ -8,7 +8,7 @@ from tests.sqlite.machines import without_stored_values
 from tests.sqlite.words import Words, add, start_all, words
 from totora import ConfigurationError, Settings, query
 from totora.sim import World
-from totora.state.stored import engine_snapshot
+from totora.state.replica.saving import own_snapshot
 
 pytestmark = pytest.mark.slow
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.slow
 def test_rebuild_after_an_upgrade_gives_the_same_rows(monkeypatch, then):
     """then: what follows a snapshot that has failed."""
     start = versioned_start(monkeypatch)
-    monkeypatch.setattr(engine_snapshot, "RETRY_NS", 10**10)
+    monkeypatch.setattr(own_snapshot, "RETRY_NS", 10**10)
 
     def fail(_):
         raise ValueError("no snapshot")
