@@ -25,6 +25,7 @@ _EVENTS: Final = {
     "proposed": "gets new entries",
     "age_requested": "is asked to advance the time of the log",
     "originals_changed": "learns which members keep the acknowledged values",
+    "environment_chosen": "chooses the Python and SQLite for the commands of its next term",
     "upgrade_begun": "begins to try the migrations",
     "upgrade_ended": "has tried the migrations",
     "migration_proposed": "gets the effects of the migrations",

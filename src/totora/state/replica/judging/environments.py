@@ -174,6 +174,8 @@ class Environments:
         # when it first hears another leader.
         self._has_new_entry = self._has_new_entry or not self._context.engine.is_old(batch)
         runs_user_code = self._runs_user_code(batch)
+        if runs_user_code:
+            self._review_unnamed()
         if runs_user_code and not self._may_execute(batch):
             if self._next is None:
                 self._next = batch
@@ -203,19 +205,21 @@ class Environments:
         deadline_ns = time.next_deadline()
         return deadline_ns is not None and deadline_ns <= time.age_at(batch)
 
+    def _review_unnamed(self) -> None:
+        """Take the environment of a leader with release 0.19.0 for the unnamed one, because it executes every command."""
+        raft = self._raft
+        is_term_unnamed = raft.log.last_term == raft.current_term and not last_environment(
+            self._logged.changes
+        )
+        if is_term_unnamed and (leader := self._members.reports.get(raft.leader_id or 0)) is not None:
+            self._audit.unnamed_environment = environment_of(leader.program)
+
     def _may_execute(self, batch: Batch) -> bool:
         raft, change = self._raft, change_for(self._logged.changes, batch.first_index)
         if change.note_index > raft.commit_index:
             return False  # A takeover covers this batch, and may or may not get committed.
         if not change.environment and raft.leader_id in self._members.unreported:
             return False  # A new member learns from that report which environment is the unnamed one.
-        leader = self._members.reports.get(raft.leader_id or 0)
-        is_term_unnamed = raft.log.last_term == raft.current_term and not last_environment(
-            self._logged.changes
-        )
-        if leader is not None and is_term_unnamed:
-            # A leader with release 0.19.0 executes every command, so its environment is the unnamed one.
-            self._audit.unnamed_environment = environment_of(leader.program)
         must_replay = self._has_no_data and not self._context.allows_checkpoints
         is_allowed = batch.last_index <= self._accepted_index or (must_replay and not self._is_outnumbered)
         return is_allowed or agree(self._logged.of(batch), self._own)
