@@ -72,5 +72,6 @@ def small_run(folder, *systems):
 @pytest.mark.release
 def test_small_run_measures_every_call(tmp_path):
     case = small_run(tmp_path, "connection", "methods", "file")
-    assert len(case.lines) == 10
+    # On a busy host, further lines say that a round was repeated.
+    assert sum("repeats" not in each for each in case.lines) == 10
     assert len(re.findall(r"\| [\d.,]+ \| not measured \| not measured \| [\d.,]+ \|", page_of(case))) == 3

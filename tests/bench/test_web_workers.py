@@ -53,5 +53,6 @@ def test_small_run_measures_only_reads_with_leases(tmp_path):
         ["-m", "bench.web_workers", *sizes, f"--systems={LEASED}", f"--folder={tmp_path}"], 4 * HANG_S
     )
     assert case.errors == []
-    (line,) = case.lines
+    # On a busy host, further lines say that a round was repeated.
+    (line,) = (each for each in case.lines if "repeats" not in each)
     assert (line["system"], line["call"], len(line["per_s"])) == (LEASED, "read", 2)
