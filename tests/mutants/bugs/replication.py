@@ -195,7 +195,13 @@ BUGS: Final = (
         "no_op_left_out",
         "A new leader appends an empty entry of its term at once.",
         "paper 8",
-        [(replication.lead, 'append_own(state, leader, Kind.NOOP, b"")', "pass")],
+        [
+            (
+                replication.lead,
+                'append_own(state, leader, Kind.NOOP, b"" if note is None else _fitting(state, note.encode()))',
+                "pass",
+            )
+        ],
         violates=["Unavailable: unavailable"],
         tests=[
             "test_5_4_2_new_leader_appends_an_entry_of_its_term_immediately",
